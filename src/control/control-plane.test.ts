@@ -5,7 +5,14 @@ import type { Task } from '../store/tables/tasks.ts'
 import { nodeDraft, serviceSpec } from '../store/testing/fixtures.ts'
 import { NODE_DOWN_GRACE_MS } from './node-planner.ts'
 import { FakeSwarm } from './testing/fake-swarm.ts'
-import { SECOND_NS, withImage, perNode, slots, withTemplate } from './testing/specs.ts'
+import {
+  SECOND_NS,
+  WITHOUT_HANDOVERS,
+  withImage,
+  perNode,
+  slots,
+  withTemplate,
+} from './testing/specs.ts'
 
 test('a new service is allocated, scheduled and assigned in one transaction', async (t) => {
   const swarm = new FakeSwarm()
@@ -373,20 +380,33 @@ test('duplicate tasks in a slot are reduced to one', async (t) => {
   t.deepEqual(slots(swarm.running(id)), [1, 2])
 })
 
-test('a replacement waits at most a minute for a task that does not stop', async (t) => {
-  const swarm = new FakeSwarm()
+/** Updates a service whose task does not stop, and returns a function that finds the new task. */
+async function replaceHungTask(swarm: FakeSwarm, Labels = {}): Promise<() => Task | undefined> {
   await swarm.start(1)
   swarm.behaviours.set('hang:1', 'hang')
-  const id = swarm.createService(withImage(serviceSpec('web'), 'hang:1'))
+  const id = swarm.createService(withImage(serviceSpec('web', 1, { Labels }), 'hang:1'))
   await swarm.settle()
   swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
-  await swarm.settle(55_000)
-  const replacement = (): Task | undefined =>
-    swarm.tasks(id).find((task) => task.spec.ContainerSpec.Image === 'web:2')
-  t.like(replacement(), { desiredState: 'ready', status: { state: 'ready' } })
-  await swarm.settle(6_000)
-  t.like(replacement(), { desiredState: 'running', status: { state: 'running' } })
+  return () => swarm.tasks(id).find((task) => task.spec.ContainerSpec.Image === 'web:2')
+}
+
+test('the leader leaves it to the node to wait for a task that does not stop', async (t) => {
+  const swarm = new FakeSwarm()
+  const replacement = await replaceHungTask(swarm)
+  await swarm.settle(1_000)
+  t.like(replacement(), { desiredState: 'running', status: { state: 'ready' } })
 })
+
+for (const { when, format, labels } of WITHOUT_HANDOVERS) {
+  test(`${when}, a replacement waits at most a minute for a task that does not stop`, async (t) => {
+    const swarm = new FakeSwarm(1, 24, format)
+    const replacement = await replaceHungTask(swarm, labels)
+    await swarm.settle(55_000)
+    t.like(replacement(), { desiredState: 'ready', status: { state: 'ready' } })
+    await swarm.settle(6_000)
+    t.like(replacement(), { desiredState: 'running', status: { state: 'running' } })
+  })
+}
 
 test('nodes without a subnet still run tasks, without addresses', async (t) => {
   const swarm = new FakeSwarm()

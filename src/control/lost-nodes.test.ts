@@ -1,6 +1,5 @@
 /* Tests the cleanup after a node has died or been removed. */
 import test from 'ava'
-import { LATEST_FORMAT } from '../store/format.ts'
 import type { Service } from '../store/tables/services.ts'
 import { turnLimitMs } from '../store/tables/release-rollout.ts'
 import { rolloutDraft, serviceSpec } from '../store/testing/fixtures.ts'
@@ -45,9 +44,20 @@ test('a removed service’s tasks are deleted if their node dies before they sto
     ['n2'],
     'the task may still be running',
   )
-  t.throws(() => removeBackNetwork(swarm), { message: /^network back is in use by task/ })
+  removeBackNetwork(swarm)
+  await swarm.settle()
+  t.truthy(swarm.store.get('networks', 'back'), 'the network stays while the task may use it')
   await swarm.settle(NODE_DOWN_GRACE_MS)
   t.is(swarm.tasks(id).length, 0)
+  t.is(swarm.store.get('networks', 'back'), undefined)
+})
+
+test('in format 1, a network cannot be removed until a dead node’s task is deleted', async (t) => {
+  const { swarm, id } = await swarmWithDeadNode(100, new FakeSwarm(1, 24, 1))
+  removeService(swarm, id)
+  await swarm.settle(1_000)
+  t.throws(() => removeBackNetwork(swarm), { message: /^network back is in use by task/ })
+  await swarm.settle(NODE_DOWN_GRACE_MS)
   t.notThrows(() => removeBackNetwork(swarm))
 })
 
@@ -185,7 +195,7 @@ test('a dead node stays down under a new leader, and gets no tasks', async (t) =
 })
 
 test('a node gets new tasks during its turn in a rollout only if no other node can', async (t) => {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(2)
   const object = rolloutDraft({ turn: { nodeId: 'n1', attemptId: 'a' } })
   swarm.write([{ type: 'create', table: 'releaseRollouts', object }])
@@ -203,7 +213,7 @@ test('a node gets new tasks during its turn in a rollout only if no other node c
 })
 
 test('a node keeps its tasks during its turn in a rollout, but not for longer', async (t) => {
-  const { swarm, id } = await swarmWithDeadNode(100, new FakeSwarm(1, 24, LATEST_FORMAT))
+  const { swarm, id } = await swarmWithDeadNode(100, new FakeSwarm())
   const object = rolloutDraft({ turn: { nodeId: 'n2', attemptId: 'a' } })
   swarm.write([{ type: 'create', table: 'releaseRollouts', object }])
   await swarm.settle(turnLimitMs(object) - 2_000)

@@ -7,7 +7,6 @@ import { EventLog } from '../../base/event-log.ts'
 import { seededRandom } from '../../base/random.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
 import { SimulatedClock } from '../../raft/index.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
 import { nodeDraft, serviceSpec, taskDraft, taskSpec } from '../../store/testing/fixtures.ts'
@@ -28,7 +27,7 @@ const CONTAINER = { id: 'container', pid: 1 }
 
 /** Node `n0` of a simulated swarm. Tests change its fields to change what it knows. */
 class TestNode {
-  readonly swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  readonly swarm = new FakeSwarm()
   readonly clock = new SimulatedClock()
   readonly events = new EventLog(this.clock)
   status: Partial<SwarmStatus> = {}

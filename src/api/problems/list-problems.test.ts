@@ -6,7 +6,6 @@ import { silentLogger } from '../../base/log.ts'
 import { limitationWarnings } from '../../control/commands/limitations.ts'
 import { imageCopyLoop } from '../../control/image-copies/copy-loop.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import { imageCopyId, type CopyState } from '../../store/tables/image-copies.ts'
 import type { Limitation } from '../../store/tables/node-limitations.ts'
@@ -28,7 +27,7 @@ const EXIT = 'task: non-zero exit (1)'
 const CONTAINER = { id: 'container', pid: 1 }
 
 async function start(nodeCount = 1) {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(nodeCount)
   swarm.updateNode('n0', ({ spec }) => ({ spec: { ...spec, Role: 'manager' } }))
   const status = { nodeId: 'n0', nodeAddress: '', error: '', remoteManagers: [] }

@@ -3,7 +3,6 @@ import test from 'ava'
 import { at } from '../../base/assert.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
 import { backups } from '../../features/backups/feature.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { nodeDraft, serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
 import { STAND_INS } from '../testing/stand-ins.ts'
@@ -22,7 +21,7 @@ function confined(name: string, constraint: string, replicas = 1): ServiceSpec {
 
 /** The manager n0 has no site. Alerts have the shortest delay that a webhook allows. */
 async function start(sites: Record<string, number> = { north: 3, south: 2 }, labels = {}) {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(1)
   swarm.updateNode('n0', ({ spec }) => ({ spec: { ...spec, Role: 'manager' } }))
   for (const [site, size] of Object.entries(sites)) {

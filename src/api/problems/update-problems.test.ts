@@ -1,7 +1,6 @@
 import test from 'ava'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
 import { withImage } from '../../control/testing/specs.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { ServiceHealthCache } from './service-health-cache.ts'
 import { CanaryFixture } from '../../control/testing/canary-fixture.ts'
@@ -9,7 +8,7 @@ import { updateHealth } from './update-problems.ts'
 
 for (const isLate of [false, true]) {
   test(`a service has not converged during ${isLate ? 'a late' : 'its'} download`, async (t) => {
-    const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+    const swarm = new FakeSwarm()
     await swarm.start(2)
     const cache = new ServiceHealthCache(swarm)
     const id = swarm.createService(serviceSpec('web', 1, { Mode: { Global: {} } }))
@@ -33,7 +32,7 @@ for (const isLate of [false, true]) {
 }
 
 test('the advice for a paused rollback is not another rollback', async (t) => {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(1)
   const id = swarm.createService(withImage(serviceSpec('web'), 'web:1'))
   await swarm.settle(500)

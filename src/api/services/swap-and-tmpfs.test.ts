@@ -24,7 +24,7 @@ test('swap settings are checked, and changing one to 0 replaces the tasks', (t) 
 })
 
 test('swap settings and most tmpfs options require every node to be upgraded', async (t) => {
-  const [older, current] = [new FakeSwarm(1, 24, 2), new FakeSwarm(1, 24, 3)]
+  const [older, current] = [new FakeSwarm(1, 24, 2), new FakeSwarm()]
   await Promise.all([older.start(1), current.start(1)])
   const create = ({ store }: FakeSwarm, spec: ServiceSpec) => {
     return () => createService(store, { id: 'service', spec })

@@ -8,7 +8,6 @@ import type { ExecutionContext } from 'ava'
 import type { ApiFixture } from '../../api/testing/fixture.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import { ApiClient } from '../../client/connection.ts'
 import { update as updateNode } from '../commands/node/node-change.ts'
 import { scale } from '../commands/service/service-change.ts'
@@ -53,7 +52,7 @@ interface Fixture {
 }
 
 async function setUp(t: ExecutionContext): Promise<Fixture> {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(3)
   swarm.write([
     { type: 'create', table: 'managerKeys', object: { id: 'n0', box: new Uint8Array() } },

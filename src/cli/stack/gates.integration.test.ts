@@ -6,13 +6,12 @@ import type { ExecutionContext } from 'ava'
 import { at } from '../../base/assert.ts'
 import { until } from '../../base/testing/until.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import { run } from '../run.ts'
 import { manager } from '../testing/skein.ts'
 
 /** An image's name says what its tasks do. Those of other images keep running. */
 async function setUp(t: ExecutionContext, command = 'stack deploy') {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(1)
   swarm.write([
     { type: 'create', table: 'managerKeys', object: { id: 'n0', box: new Uint8Array() } },

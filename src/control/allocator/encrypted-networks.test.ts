@@ -9,7 +9,7 @@ import { FakeSwarm } from '../testing/fake-swarm.ts'
 const SAFE: NetworkSpec = { Name: 'safe', Options: { encrypted: '' } }
 
 test('tasks on an encrypted network run only on nodes that support encryption', async (t) => {
-  const swarm = new FakeSwarm(1, 24, 2)
+  const swarm = new FakeSwarm()
   const { store } = swarm
   await swarm.start(1)
   const create = (spec: NetworkSpec) => createNetwork(store, { id: spec.Name, spec })
@@ -35,7 +35,7 @@ test('tasks on an encrypted network run only on nodes that support encryption', 
 })
 
 test('an encrypted network cannot be created while the swarm has 0.1.0 nodes', async (t) => {
-  const swarm = new FakeSwarm()
+  const swarm = new FakeSwarm(1, 24, 1)
   await swarm.start(1)
   t.throws(() => createNetwork(swarm.store, { id: 'safe', spec: SAFE }), {
     code: 'FAILED_PRECONDITION',

@@ -1,6 +1,5 @@
 /** Tests port allocation against the real store and control plane. */
 import test from 'ava'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import { formatForLabels } from '../../store/specs/service-labels.ts'
 import type { PortConfig, ServiceSpec } from '../../store/specs/spec.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
@@ -51,7 +50,7 @@ function withAddresses(spec: ServiceSpec, value: string): ServiceSpec {
 }
 
 test('a port keeps its number when it gets an address, and its address until it is gone', async (t) => {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(1)
   swarm.createService(specWithPorts('first', { TargetPort: 80 }))
   const id = swarm.createService(specWithPorts('web', { TargetPort: 80 }))
@@ -68,7 +67,7 @@ test('a port keeps its number when it gets an address, and its address until it 
 })
 
 test('an address does not free a port for other services, and SCTP cannot use loopback', async (t) => {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(1)
   const create = (name: string, value: string, Protocol: 'tcp' | 'sctp' = 'tcp'): string => {
     const spec = specWithPorts(name, { TargetPort: 80, PublishedPort: 81, Protocol })
@@ -82,7 +81,7 @@ test('an address does not free a port for other services, and SCTP cannot use lo
 test('warnings name the nodes without a matching address, and older releases', async (t) => {
   const port = { TargetPort: 80, PublishedPort: 81 }
   const spec = withAddresses(specWithPorts('web', port), '192.168.10.0/24:81:80')
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(3)
   swarm.updateNode('n1', ({ description }) => ({
     description: { ...description, addresses: ['192.168.10.7'] },
@@ -91,5 +90,8 @@ test('warnings name the nodes without a matching address, and older releases', a
     'port 81:80 is not served on host-n0 and host-n2: no address matches 192.168.10.0/24',
   ])
   t.is(formatForLabels(spec.Labels), 3)
-  t.regex(portAddressWarnings(new FakeSwarm().store, spec).join(), /has no effect while a node/)
+  t.regex(
+    portAddressWarnings(new FakeSwarm(1, 24, 2).store, spec).join(),
+    /has no effect while a node/,
+  )
 })

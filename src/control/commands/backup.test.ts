@@ -14,10 +14,7 @@ import { withMounts, volume, withTemplate } from '../testing/specs.ts'
 const DATABASE = withMounts(serviceSpec('db', 2), volume('data'))
 
 /** Creates a swarm whose nodes n0, n1, … have these hostnames. */
-async function createSwarm(
-  hostnames: readonly string[],
-  format: number = LATEST_FORMAT,
-): Promise<FakeSwarm> {
+async function createSwarm(hostnames: readonly string[], format?: number): Promise<FakeSwarm> {
   const swarm = new FakeSwarm(1, 24, format)
   for (const [index, hostname] of hostnames.entries()) {
     swarm.addNode(`n${index}`, { description: { ...nodeDraft('').description, hostname } })

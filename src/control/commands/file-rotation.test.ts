@@ -6,7 +6,7 @@ import { moveToCurrentVersions, switchVersion } from './file-rotation.ts'
 import { createFile } from './secret-commands.ts'
 
 test('a backup keeps the versions of a config, and the schedule of a job that uses one', (t) => {
-  const [source, target] = [new FakeSwarm(1, 24, 3), new FakeSwarm(2, 24, 3)]
+  const [source, target] = [new FakeSwarm(), new FakeSwarm(2)]
   const file = { table: 'configs', name: 'site' } as const
   const first = { id: 'one', spec: { Name: 'site' }, content: Uint8Array.of(1) }
   source.write(createFile(source.store, 'configs', first))
@@ -30,7 +30,7 @@ test('a backup keeps the versions of a config, and the schedule of a job that us
 })
 
 test('a restore keeps a renamed version, and gives an older swarm plain configs', (t) => {
-  const [source, older] = [new FakeSwarm(1, 24, 3), new FakeSwarm(2, 24, 2)]
+  const [source, older] = [new FakeSwarm(), new FakeSwarm(2, 24, 2)]
   const file = { table: 'configs', name: 'site' } as const
   const first = { id: 'one', spec: { Name: 'site' }, content: Uint8Array.of(1) }
   source.write(createFile(source.store, 'configs', first))

@@ -1,5 +1,4 @@
 import test from 'ava'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
@@ -7,7 +6,7 @@ import { volume, withMounts, withTemplate } from '../testing/specs.ts'
 import { localityWarnings } from './locality-warnings.ts'
 
 test('skein.locality warns if it has no effect or leaves a site without a replica', async (t) => {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(2)
   const Labels = { 'skein.locality': 'site' }
   const isolated = serviceSpec('db', 1, { Labels })
@@ -28,7 +27,7 @@ test('skein.locality warns if it has no effect or leaves a site without a replic
 })
 
 test("a service that would serve one site's data to another gets a warning", async (t) => {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(1)
   const Labels = { 'skein.replicas-per-site': '1' }
   const isolated = withMounts(serviceSpec('db', 1, { Labels }), volume('stock'))

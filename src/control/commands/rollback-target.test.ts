@@ -1,5 +1,4 @@
 import test from 'ava'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import { withReplicas } from '../../store/specs/replicas.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
@@ -10,7 +9,7 @@ import { createFile } from './secret-commands.ts'
 const SITE = { table: 'configs', name: 'site' } as const
 
 /** Starts three replicas of the image `good` with a config, and begins an update to `image`. */
-async function updateTo(image: string, format: number = LATEST_FORMAT) {
+async function updateTo(image: string, format?: number) {
   const swarm = new FakeSwarm(1, 24, format)
   swarm.behaviours.set('bad', 'fail').set('worse', 'fail').set('slow', 'wait')
   await swarm.start(1)

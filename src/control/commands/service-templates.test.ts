@@ -1,7 +1,6 @@
 /** Tests node labels in templates: their expansion, their validation, and the task's copy. */
 import test from 'ava'
 import { at } from '../../base/assert.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import type { ContainerSpec, Labels, ServiceSpec } from '../../store/specs/spec.ts'
 import { expandContent, expandMount, expandVariable } from '../../store/specs/task-templates.ts'
 import { expandTemplate, templateValues } from '../../store/specs/task-templates.ts'
@@ -116,7 +115,7 @@ test('a service with replicas per site gives no warning about nodes without a si
 })
 
 test('each site’s replica gets a volume that is named after the site', async (t) => {
-  const { swarm } = new Fixture(LATEST_FORMAT)
+  const { swarm } = new Fixture()
   await swarm.start(3)
   setLabels(swarm, 'n1', { 'skein.site': 'north' })
   setLabels(swarm, 'n2', { 'skein.site': 'south' })

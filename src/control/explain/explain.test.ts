@@ -1,7 +1,6 @@
 import test from 'ava'
 import * as fc from 'fast-check'
 import { assert, defined } from '../../base/assert.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { FIXTURE_TIME, nodeDraft, serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
@@ -27,7 +26,7 @@ interface NodeShape {
 
 /** Starts a swarm whose nodes have the IDs `n0`, `n1` … and the hostnames `pi-0`, `pi-1` … */
 async function swarmOf(...shapes: readonly NodeShape[]): Promise<FakeSwarm> {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   for (const [index, { memoryMib = 1024, labels = {}, description }] of shapes.entries()) {
     const node = nodeDraft('')
     const resources = { nanoCpus: 4e9, memoryBytes: memoryMib * MIB }

@@ -1,7 +1,6 @@
 /* Tests partition contracts with the real planner and granter, and fake nodes that hold leases. */
 import test from 'ava'
 import { defined } from '../../base/assert.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import { partitionContract } from '../../store/specs/partition-contract.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -12,7 +11,7 @@ import { withContract } from '../testing/partition-events.ts'
 import { withImage, withTemplate } from '../testing/specs.ts'
 
 /** The leader is on `n0`, which runs no tasks. */
-async function startSwarm(format: number = LATEST_FORMAT): Promise<FakeSwarm> {
+async function startSwarm(format?: number): Promise<FakeSwarm> {
   const swarm = new FakeSwarm(1, 24, format)
   await swarm.start(3)
   swarm.setAvailability('n0', 'drain')
@@ -86,7 +85,7 @@ test('tasks get no contract until every node understands it', async (t) => {
 })
 
 test('a single task waits for a node that can enforce leases', async (t) => {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(1, { description: nodeDraft('n0').description })
   const id = swarm.createService(db('single'))
   await swarm.settle()

@@ -6,7 +6,6 @@ import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { CanaryFixture, NORTH_FIRST } from '../testing/canary-fixture.ts'
 import { volume, withImage, withTemplate } from '../testing/specs.ts'
 import { unfinishedUpdates } from './unfinished-updates.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import { parseDefinitions, restoreDefinition, saveDefinitions } from '../commands/backup.ts'
 import { moveToCurrentVersions, switchVersion } from '../commands/file-rotation.ts'
 import { createFile } from '../commands/secret-commands.ts'
@@ -263,7 +262,7 @@ test('a backup has the promoted version', async (t) => {
   const web = await start({}, MODES.global)
   await web.deploy('web:2')
   const { store } = web.swarm
-  const copy = new FakeSwarm(2, 24, LATEST_FORMAT)
+  const copy = new FakeSwarm(2)
   for (const saved of parseDefinitions(saveDefinitions(store)).objects)
     copy.write(restoreDefinition(copy.store, saved, { ids: new Map(), at: '' })?.actions ?? [])
   t.is(copy.service(web.id).spec.TaskTemplate.ContainerSpec.Image, 'web:1')

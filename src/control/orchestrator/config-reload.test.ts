@@ -29,7 +29,6 @@ async function setUp(
   fields: Partial<ServiceSpec> = {},
 ): Promise<{ readonly swarm: FakeSwarm; readonly id: string; readonly before: readonly string[] }> {
   const swarm = new FakeSwarm()
-  swarm.write([{ type: 'raiseFormat', cluster: 'cluster', format: 2, release: '0.2.0' }])
   for (const Name of NAMES) {
     const object = { id: Name, spec: { Name }, data: new Uint8Array(1) }
     swarm.write([{ type: 'create', table: 'configs', object }])

@@ -4,25 +4,30 @@
  */
 import test from 'ava'
 import * as fc from 'fast-check'
-import { LATEST_FORMAT } from '../../store/format.ts'
+import { FIRST_FORMAT, LATEST_FORMAT } from '../../store/format.ts'
 import { anyCapacityEvent } from '../testing/capacity-events.ts'
 import { anyPartitionEvent } from '../testing/partition-events.ts'
 import { converge } from '../testing/random-world.ts'
 import { anyRebalanceEvent } from '../testing/rebalance-events.ts'
 import { anyCreation, anyEvent, type Event } from '../testing/world-events.ts'
 
-test('services converge and invariants hold under any sequence of events', async (t) => {
-  await fc.assert(
-    fc.asyncProperty(
-      fc.array(anyEvent, { minLength: 3, maxLength: 18 }),
-      fc.integer({ min: 1, max: 1_000_000 }),
-      fc.constantFrom(0, 7, 35),
-      (events, seed, latencyMs) => converge(events.map(withoutData), seed, latencyMs),
-    ),
-    { numRuns: 45 },
-  )
-  t.pass()
-})
+for (const [format, numRuns] of [
+  [LATEST_FORMAT, 30],
+  [FIRST_FORMAT, 15],
+] as const) {
+  test(`services converge and invariants hold under any events in format ${format}`, async (t) => {
+    await fc.assert(
+      fc.asyncProperty(
+        fc.array(anyEvent, { minLength: 3, maxLength: 18 }),
+        fc.integer({ min: 1, max: 1_000_000 }),
+        fc.constantFrom(0, 7, 35),
+        (events, seed, latencyMs) => converge(events.map(withoutData), seed, latencyMs, format),
+      ),
+      { numRuns },
+    )
+    t.pass()
+  })
+}
 
 function withoutData(event: Event): Event {
   if (event.type !== 'create') return event
@@ -42,7 +47,7 @@ test('a slot moves away from its data only when it must, and the move is reporte
           { data: 'movable', ...creation },
           { type: 'wait', durationMs: 300 },
         ]
-        return converge([...start, ...events], seed, latencyMs, LATEST_FORMAT)
+        return converge([...start, ...events], seed, latencyMs)
       },
     ),
     { numRuns: 35 },
@@ -83,7 +88,7 @@ test('no task starts on stale data after a drain, and no copy destroys a write',
           { type: 'wait', durationMs: 200 },
           { type: 'node', target: 0, do: 'drain' },
         ]
-        return converge([...services, ...start, ...events], seed, latencyMs, LATEST_FORMAT)
+        return converge([...services, ...start, ...events], seed, latencyMs)
       },
     ),
     { numRuns: 6 },
@@ -104,7 +109,7 @@ test('a single slot never runs twice, and ends up running', async (t) => {
           { type: 'partition', target: 0, do: contract },
           { type: 'wait', durationMs: 2_000 },
         ]
-        return converge([...start, ...events].map(withoutData), seed, latencyMs, LATEST_FORMAT)
+        return converge([...start, ...events].map(withoutData), seed, latencyMs)
       },
     ),
     { numRuns: 20 },
@@ -125,7 +130,7 @@ test('services that compete for capacity converge, however small the passes are'
         const world = [...start, first, second, ...events, relax]
         // The volume oracle does not know that a lack of memory can force a slot to move.
         const isCrowded = events.some((event) => event.type === 'capacity' && event.do === 'memory')
-        return converge(isCrowded ? world.map(withoutData) : world, seed, latencyMs, LATEST_FORMAT)
+        return converge(isCrowded ? world.map(withoutData) : world, seed, latencyMs)
       },
     ),
     { numRuns: 15 },
@@ -168,7 +173,7 @@ test('rebalancing ends with an even service, within its parallelism and without 
           { type: 'rebalance', target: 0, do: trigger },
           { type: 'rebalance', target: 0, do: 'stabilize' },
         ]
-        return converge([...start, ...events], seed, latencyMs, LATEST_FORMAT)
+        return converge([...start, ...events], seed, latencyMs)
       },
     ),
     { numRuns: 8 },

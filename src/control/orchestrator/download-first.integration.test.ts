@@ -1,7 +1,6 @@
 /* Tests that an update keeps the old task running until its successor has been prepared. */
 import test from 'ava'
 import { at, defined } from '../../base/assert.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import { withReplicas } from '../../store/specs/replicas.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
@@ -35,7 +34,7 @@ function reserving(spec: ServiceSpec, MemoryBytes: number): ServiceSpec {
 async function startUpdate(
   spec: ServiceSpec,
   change = (next: ServiceSpec) => next,
-  format: number = LATEST_FORMAT,
+  format?: number,
 ) {
   const swarm = new FakeSwarm(1, 24, format)
   await swarm.start(2)
@@ -308,7 +307,7 @@ function withHostPorts(spec: ServiceSpec, ports: readonly number[]): ServiceSpec
 
 /** Runs services on the host ports 80, 81 and so on, and then gives them the ports in `next`. */
 async function changePorts(spec: ServiceSpec, next: readonly (readonly number[])[]) {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(2)
   const ids = next.map((_, n) =>
     swarm.createService(withHostPorts({ ...spec, Name: `s${n}` }, [80 + n])),

@@ -1,7 +1,6 @@
 /* Tests what replaces a task while its service's update is paused. */
 import test from 'ava'
 import { at } from '../../base/assert.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { withImage, withTemplate } from '../testing/specs.ts'
@@ -12,7 +11,7 @@ async function pauseUpdate(
   Order: 'stop-first' | 'start-first' = 'stop-first',
   failure: 'reject' | 'fail' = 'reject',
 ) {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(3)
   const Placement = { Constraints: ['node.id!=n0'] }
   const id = swarm.createService(

@@ -14,7 +14,7 @@ function job(mode: NonNullable<ServiceSpec['Mode']>): ServiceSpec {
 }
 
 async function createSwarm(nodes: number): Promise<FakeSwarm> {
-  const swarm = new FakeSwarm(1, 24, 2)
+  const swarm = new FakeSwarm()
   await swarm.start(nodes)
   return swarm
 }

@@ -5,6 +5,7 @@ import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import {
   SECOND_NS,
+  WITHOUT_HANDOVERS,
   withImage,
   perNode,
   volume,
@@ -12,31 +13,46 @@ import {
   withTemplate,
 } from '../testing/specs.ts'
 
-test('an update replaces a few slots at a time and then completes', async (t) => {
-  const swarm = new FakeSwarm()
+/** Updates five replicas, two at a time, and returns the extremes that the update went through. */
+async function updateInPairs(swarm: FakeSwarm, Labels: Labels = {}) {
   await swarm.start(2)
   const UpdateConfig = { Parallelism: 2, Delay: SECOND_NS, Monitor: SECOND_NS }
-  const id = swarm.createService(serviceSpec('web', 5, { UpdateConfig }))
+  const id = swarm.createService(serviceSpec('web', 5, { UpdateConfig, Labels }))
   await swarm.settle()
   swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
-  let maxStarting = 0
-  let minRunning = 5
-  for (let step = 0; step < 600; step += 1) {
-    await swarm.settle(10)
+  const seen = { maxLive: 0, maxStarting: 0, maxRunning: 0, minRunning: 5 }
+  swarm.afterEachStep.push(() => {
     const live = swarm.tasks(id).filter((task) => task.desiredState !== 'shutdown')
-    const updated = live.filter((task) => task.spec.ContainerSpec.Image === 'web:2')
-    maxStarting = Math.max(
-      maxStarting,
-      updated.filter((task) => task.status.state !== 'running').length,
-    )
-    minRunning = Math.min(minRunning, swarm.running(id).length)
-    t.is(live.length, 5, 'stop-first never has more live tasks than replicas')
-  }
-  t.is(maxStarting, 2)
-  t.is(minRunning, 3)
-  t.true(swarm.running(id).every((task) => task.spec.ContainerSpec.Image === 'web:2'))
-  t.like(swarm.service(id).updateStatus, { state: 'completed', message: 'update completed' })
+    const starting = live.filter((task) => task.status.state !== 'running')
+    const running = swarm.tasks(id).filter((task) => swarm.isRunning(task))
+    seen.maxLive = Math.max(seen.maxLive, live.length)
+    seen.maxStarting = Math.max(seen.maxStarting, starting.length)
+    seen.maxRunning = Math.max(seen.maxRunning, running.length)
+    seen.minRunning = Math.min(seen.minRunning, swarm.running(id).length)
+  })
+  await swarm.settle(6_000)
+  const images = swarm.running(id).map((task) => task.spec.ContainerSpec.Image)
+  return { ...seen, images, status: swarm.service(id).updateStatus }
+}
+
+const UPDATED_IN_PAIRS = {
+  maxStarting: 2,
+  maxRunning: 5,
+  minRunning: 3,
+  images: Array(5).fill('web:2'),
+  status: { state: 'completed', message: 'update completed' },
+}
+
+test('an update prepares a few tasks at a time, replaces their slots and completes', async (t) => {
+  t.like(await updateInPairs(new FakeSwarm()), { ...UPDATED_IN_PAIRS, maxLive: 7 })
 })
+
+for (const { when, format, labels } of WITHOUT_HANDOVERS) {
+  test(`${when}, an update never has more live tasks than replicas`, async (t) => {
+    const seen = await updateInPairs(new FakeSwarm(1, 24, format), labels)
+    t.like(seen, { ...UPDATED_IN_PAIRS, maxLive: 5 })
+  })
+}
 
 test('start-first never runs fewer tasks than replicas', async (t) => {
   const swarm = new FakeSwarm()
@@ -54,20 +70,43 @@ test('start-first never runs fewer tasks than replicas', async (t) => {
   t.is(swarm.running(id).length, 3)
 })
 
-test('with stop-first, an old task is stopped if its replacement waits for its volume', async (t) => {
-  const swarm = new FakeSwarm()
+/** Changes an update to stop-first while its new task is still waiting for the image. */
+async function switchToStopFirst(swarm: FakeSwarm, Labels: Labels = {}): Promise<string> {
   await swarm.start(1)
   swarm.behaviours.set('db:2', 'wait')
   const UpdateConfig = { Order: 'start-first' } as const
-  const id = swarm.createService(withMounts(serviceSpec('db', 1, { UpdateConfig }), volume('db')))
+  const db = withMounts(serviceSpec('db', 1, { UpdateConfig, Labels }), volume('db'))
+  const id = swarm.createService(db)
   await swarm.settle()
   swarm.updateService(id, (spec) => withImage(spec, 'db:2'))
   await swarm.settle()
-  t.deepEqual([swarm.tasks(id).length, swarm.running(id).length], [2, 1])
   swarm.updateService(id, (spec) => ({ ...spec, UpdateConfig: { Order: 'stop-first' } }))
   await swarm.settle()
-  t.deepEqual(swarm.running(id), [])
+  return id
+}
+
+test('after a change to stop-first, the old task runs until the new one is prepared', async (t) => {
+  const swarm = new FakeSwarm()
+  const id = await switchToStopFirst(swarm)
+  const images = () =>
+    swarm
+      .tasks(id)
+      .filter((task) => swarm.isRunning(task))
+      .map((task) => task.spec.ContainerSpec.Image)
+  t.deepEqual(images(), ['web:1'])
+  swarm.behaviours.delete('db:2')
+  swarm.afterEachStep.push(() => t.true(images().length <= 1, 'two tasks never use the volume'))
+  await swarm.settle(1_000)
+  t.deepEqual(images(), ['db:2'])
 })
+
+for (const { when, format, labels } of WITHOUT_HANDOVERS) {
+  test(`${when}, a change to stop-first stops the old task immediately`, async (t) => {
+    const swarm = new FakeSwarm(1, 24, format)
+    const id = await switchToStopFirst(swarm, labels)
+    t.deepEqual([swarm.tasks(id).length, swarm.running(id).length], [2, 0])
+  })
+}
 
 test('a failing update pauses, and a new spec resumes it', async (t) => {
   const swarm = new FakeSwarm()
@@ -211,13 +250,28 @@ test('an update proceeds despite an unschedulable replica or resources held by a
     const unsatisfiable = { Placement: { Constraints: ['node.id==none'] } }
     swarm.updateService(id, (spec) => withTemplate(spec, unsatisfiable))
     await swarm.settle(5_000)
-    t.is(
-      swarm.running(id).length,
-      Order === 'start-first' ? 3 : 2,
-      'an unsatisfiable constraint costs at most one replica',
-    )
+    t.is(swarm.running(id).length, 3, 'an unsatisfiable constraint stops no replica')
   }
 })
+
+for (const { when, format, labels: Labels } of WITHOUT_HANDOVERS) {
+  test(`${when}, an unsatisfiable constraint costs one replica`, async (t) => {
+    const swarm = new FakeSwarm(1, 24, format)
+    await swarm.start(3)
+    const UpdateConfig = { Parallelism: 1, Monitor: SECOND_NS }
+    const spec = serviceSpec('web', 4, { UpdateConfig, Labels })
+    const id = swarm.createService(withTemplate(spec, { Placement: { MaxReplicas: 1 } }))
+    await swarm.settle()
+    swarm.updateService(id, (old) => withImage(old, 'web:2'))
+    await swarm.settle(2_000)
+    const images = swarm.running(id).map((task) => task.spec.ContainerSpec.Image)
+    t.deepEqual(images, ['web:2', 'web:2', 'web:2'])
+    const unsatisfiable = { Placement: { Constraints: ['node.id==none'] } }
+    swarm.updateService(id, (old) => withTemplate(old, unsatisfiable))
+    await swarm.settle(5_000)
+    t.is(swarm.running(id).length, 2)
+  })
+}
 
 test('an update that tolerates failures continues past them and completes', async (t) => {
   const swarm = new FakeSwarm()

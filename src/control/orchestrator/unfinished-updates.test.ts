@@ -4,7 +4,6 @@
  */
 import test from 'ava'
 import { defined } from '../../base/assert.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { createFile, removeFile } from '../commands/secret-commands.ts'
@@ -18,7 +17,7 @@ const PLAIN = withImage(serviceSpec('web'), 'web:2')
 
 /** Starts a service with a secret, a config, a network and a volume, none of which PLAIN has. */
 async function setUp(): Promise<{ readonly swarm: FakeSwarm; readonly id: string }> {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(2)
   const content = new Uint8Array([1])
   swarm.write(createFile(swarm.store, 'configs', { id: 'c', spec: { Name: 'c' }, content }))
@@ -109,7 +108,7 @@ function nfsServiceSpec(device: string, name = 'web'): ServiceSpec {
 }
 
 test('a volume’s options can change only after the tasks that use it have stopped', async (t) => {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(1)
   const id = swarm.createService(nfsServiceSpec(':/one'))
   const other = swarm.createService(serviceSpec('other'))

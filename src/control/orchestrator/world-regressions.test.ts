@@ -1,7 +1,7 @@
 /* A few random worlds, and those that once failed. `convergence.integration.test.ts` runs many more. */
 import test from 'ava'
 import * as fc from 'fast-check'
-import { LATEST_FORMAT } from '../../store/format.ts'
+import { FIRST_FORMAT } from '../../store/format.ts'
 import { converge } from '../testing/random-world.ts'
 import { anyEvent } from '../testing/world-events.ts'
 
@@ -9,7 +9,7 @@ test('services converge in a few random worlds', async (t) => {
   const property = fc.asyncProperty(
     fc.array(anyEvent, { minLength: 3, maxLength: 18 }),
     fc.integer({ min: 1, max: 1_000_000 }),
-    (events, seed) => converge(events, seed, 7, LATEST_FORMAT),
+    (events, seed) => converge(events, seed, 7),
   )
   await t.notThrowsAsync(fc.assert(property, { numRuns: 5 }))
 })
@@ -30,7 +30,6 @@ const REGRESSIONS: Readonly<Record<string, Parameters<typeof converge>>> = {
     ],
     1,
     7,
-    LATEST_FORMAT,
   ],
   'an eviction in a pass that is too small to record the volume': [
     [
@@ -56,7 +55,6 @@ const REGRESSIONS: Readonly<Record<string, Parameters<typeof converge>>> = {
     ],
     1,
     35,
-    LATEST_FORMAT,
   ],
   'an update while a task waits for its restart on a full node': [
     [
@@ -69,6 +67,7 @@ const REGRESSIONS: Readonly<Record<string, Parameters<typeof converge>>> = {
     ],
     865_466,
     0,
+    FIRST_FORMAT,
   ],
   'a restart that races with an update stopping the same task': [
     [
@@ -86,6 +85,7 @@ const REGRESSIONS: Readonly<Record<string, Parameters<typeof converge>>> = {
     ],
     604_149,
     35,
+    FIRST_FORMAT,
   ],
   'a restart on a node whose capacity the leader is about to reassign': [
     [
@@ -100,6 +100,7 @@ const REGRESSIONS: Readonly<Record<string, Parameters<typeof converge>>> = {
     ],
     119_138,
     7,
+    FIRST_FORMAT,
   ],
   'a drain while the first task on a pinned volume is starting': [
     [
@@ -120,7 +121,6 @@ const REGRESSIONS: Readonly<Record<string, Parameters<typeof converge>>> = {
     ],
     1,
     35,
-    LATEST_FORMAT,
   ],
   'a drain that ends while the replacement of a starting task is being proposed': [
     [
@@ -150,10 +150,13 @@ const REGRESSIONS: Readonly<Record<string, Parameters<typeof converge>>> = {
     ],
     1,
     35,
-    LATEST_FORMAT,
   ],
 }
 
-for (const [title, args] of Object.entries(REGRESSIONS)) {
-  test(`services converge after ${title}`, (t) => t.notThrowsAsync(converge(...args)))
+// A world that failed in an older format also runs in the latest one.
+for (const [title, [events, seed, latencyMs, format]] of Object.entries(REGRESSIONS)) {
+  test(`services converge after ${title}`, async (t) => {
+    await t.notThrowsAsync(converge(events, seed, latencyMs))
+    if (format !== undefined) await t.notThrowsAsync(converge(events, seed, latencyMs, format))
+  })
 }

@@ -2,7 +2,6 @@ import test from 'ava'
 import * as fc from 'fast-check'
 import { at, defined } from '../../base/assert.ts'
 import { seededRandom } from '../../base/random.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { FIXTURE_TIME, serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
@@ -14,7 +13,7 @@ import { anyCreation, anyEvent } from '../testing/world-events.ts'
 import { PREDICTION_LIMIT_MS, Prediction, type Outcome } from './prediction.ts'
 
 async function startSwarm(nodes: number): Promise<FakeSwarm> {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(nodes)
   return swarm
 }

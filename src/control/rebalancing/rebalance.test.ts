@@ -2,7 +2,6 @@
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { defined } from '../../base/assert.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import type { ServiceSpec, TaskSpec, UpdateConfig } from '../../store/specs/spec.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
@@ -22,7 +21,7 @@ function web(replicas: number, update: UpdateConfig = {}, task: Partial<TaskSpec
 
 /** A swarm with one service, whose replicas all started on `n0`. */
 class Scene {
-  readonly swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  readonly swarm = new FakeSwarm()
   id = ''
 
   static async start(t: ExecutionContext, spec: ServiceSpec, ...joining: string[]) {

@@ -1,6 +1,5 @@
 /** Tests where tasks with devices or privileges are placed, and when they move. */
 import test from 'ava'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import type { RunOptions, ServiceSpec } from '../../store/specs/spec.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
@@ -19,7 +18,7 @@ function describe(swarm: FakeSwarm, id: string, fields: Partial<NodeDescription>
 
 /** Starts a swarm of two nodes that can run containers. */
 async function startSwarm(): Promise<FakeSwarm> {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(2)
   for (const id of ['n0', 'n1']) describe(swarm, id, { executor: CRUN })
   return swarm

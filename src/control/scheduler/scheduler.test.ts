@@ -1,5 +1,6 @@
 /* Tests which node a task is assigned to. */
 import test from 'ava'
+import { LATEST_FORMAT, releaseOf } from '../../store/format.ts'
 import { parseNodeResources, resourceVariables } from '../../store/specs/generic-resources.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
@@ -57,7 +58,7 @@ test('equally frequent reasons are listed in the same order, whichever node has 
 })
 
 test('tasks get declared generic resources, and no unit is granted twice', async (t) => {
-  const swarm = new FakeSwarm(1, 24, 2)
+  const swarm = new FakeSwarm()
   await swarm.start(3)
   const generic = {
     n0: parseNodeResources(['gpu=a', 'gpu=b', 'radio=1']) ?? [],
@@ -143,7 +144,7 @@ test('a task goes only to a node whose runtime works, and never to another runti
 })
 
 test('a node without a runtime or an opt-in runs only services that predate the upgrade', async (t) => {
-  const swarm = new FakeSwarm()
+  const swarm = new FakeSwarm(1, 24, 1)
   await swarm.start(2)
   const setExecutor = (id: string, name: string): void =>
     swarm.updateNode(id, ({ description }) => {
@@ -155,7 +156,8 @@ test('a node without a runtime or an opt-in runs only services that predate the 
   const early = swarm.createService(serviceSpec('early', 2))
   await swarm.settle()
   t.deepEqual(perNode(swarm.running(early)), { n0: 2 })
-  swarm.write([{ type: 'raiseFormat', cluster: 'cluster', format: 2, release: '0.2.0' }])
+  const format = LATEST_FORMAT
+  swarm.write([{ type: 'raiseFormat', cluster: 'cluster', format, release: releaseOf(format) }])
   const late = swarm.createService(serviceSpec('late', 1))
   swarm.updateService(early, () => serviceSpec('early', 3))
   await swarm.settle()
@@ -252,7 +254,7 @@ test('Go and kernel names of an architecture match each other', async (t) => {
 })
 
 test('a 32-bit image runs on 64-bit nodes once every node has been upgraded', async (t) => {
-  for (const format of [2, 3]) {
+  for (const format of [2, LATEST_FORMAT]) {
     const swarm = new FakeSwarm(1, 24, format)
     await swarm.start(2)
     swarm.updateNode('n1', ({ description }) => ({
@@ -267,14 +269,14 @@ test('a 32-bit image runs on 64-bit nodes once every node has been upgraded', as
       const global = { ...replicated, Name: `all-${Architecture}`, Mode: { Global: {} } }
       const ids = [swarm.createService(replicated), swarm.createService(global)]
       await swarm.settle()
-      const expected = format === 3 ? { [nodeId]: 1 } : {}
+      const expected = format === LATEST_FORMAT ? { [nodeId]: 1 } : {}
       for (const id of ids) t.deepEqual(perNode(swarm.running(id)), expected)
     }
   }
 })
 
 test('an image for 32-bit ARM runs on both kinds of Raspberry Pi OS, and not on a PC', async (t) => {
-  const swarm = new FakeSwarm(1, 24, 3)
+  const swarm = new FakeSwarm()
   await swarm.start(3)
   for (const [id, architecture] of Object.entries({ n1: 'armv7l', n2: 'aarch64' })) {
     swarm.updateNode(id, ({ description }) => ({
@@ -289,7 +291,7 @@ test('an image for 32-bit ARM runs on both kinds of Raspberry Pi OS, and not on 
 })
 
 test('a WebAssembly image runs on every architecture that offers its runtime', async (t) => {
-  const swarm = new FakeSwarm(1, 24, 3)
+  const swarm = new FakeSwarm()
   await swarm.start(3)
   const runtimes = [{ name: 'wasm', state: 'untried' }] as const
   for (const [id, architecture] of Object.entries({ n1: 'x86_64', n2: 'aarch64' })) {

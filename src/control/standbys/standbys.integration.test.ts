@@ -1,7 +1,6 @@
 /* The leader's decisions about standbys, on a site of fake nodes that take over by themselves. */
 import test from 'ava'
 import { at, defined } from '../../base/assert.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import { withReplicas } from '../../store/specs/replicas.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
@@ -55,7 +54,7 @@ test('a standby stays at the site of its primary', async (t) => {
 })
 
 test('each slot has a standby for as long as it exists', async (t) => {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(3)
   const id = swarm.createService(database(STANDBY, { replicas: 3, source: 'db-{{.Task.Slot}}' }))
   await swarm.settle(300)

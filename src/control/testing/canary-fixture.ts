@@ -1,6 +1,5 @@
 /** A fake swarm with three sites of two nodes, and a service whose canaries are in the north. */
 import { ok } from 'node:assert'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import { CANARY_LABEL } from '../../store/specs/canary-labels.ts'
 import { SITE_LABEL } from '../../store/specs/node-labels.ts'
 import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
@@ -26,7 +25,7 @@ export class CanaryFixture {
   id = ''
 
   constructor(seed = 1) {
-    this.swarm = new FakeSwarm(seed, 24, LATEST_FORMAT)
+    this.swarm = new FakeSwarm(seed)
     watchPlanner(this.swarm)
     this.swarm.store.onCommit((commit) => {
       for (const { table, before, after } of commit.type === 'changes' ? commit.changes : []) {

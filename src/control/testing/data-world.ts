@@ -1,6 +1,5 @@
 /** Runs a sequence of events on a fake swarm with disks, and checks the invariants of volumes. */
 import { assert } from '../../base/assert.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import { isJob, replicasOf } from '../orchestrator/service-mode.ts'
 import { isPending, shouldRun } from '../task-state.ts'
 import { missingTrouble } from '../volumes/data-conflicts.ts'
@@ -30,7 +29,7 @@ export async function convergeWithData(
   seed: number,
   latencyMs: number,
 ): Promise<DataOutcome> {
-  const swarm = new FakeSwarm(seed, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm(seed)
   const disks = new FakeDisks(swarm)
   disks.start()
   const world = { swarm, disks, oracle: new DataOracle(swarm, disks) }

@@ -6,7 +6,6 @@ import { deepStrictEqual, ok } from 'node:assert/strict'
 import { isDeepStrictEqual } from 'node:util'
 import { defined } from '../../base/assert.ts'
 import { setMember } from '../../base/set-member.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
 import {
   findPair,
@@ -48,7 +47,7 @@ export class FakeSite {
   readonly #pairs = new Map<string, Pair>()
 
   private constructor(seed: number) {
-    this.swarm = new FakeSwarm(seed, 24, LATEST_FORMAT)
+    this.swarm = new FakeSwarm(seed)
     this.disks = new FakeDisks(this.swarm)
   }
 

@@ -11,7 +11,7 @@ import { parseIpv4, parseIpv4Range } from '../../base/ipv4.ts'
 import { seededRandom, type Random } from '../../base/random.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { encodeTransaction } from '../../store/codec.ts'
-import { formatOf } from '../../store/format.ts'
+import { LATEST_FORMAT, formatOf } from '../../store/format.ts'
 import type { LeaseRequest } from '../../store/leases.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -94,7 +94,7 @@ export class FakeSwarm implements Proposer {
   readonly #lastHeardMs = new Map<string, number>()
   #index = 0
 
-  constructor(seed = 1, subnetSize = 24, format = 1) {
+  constructor(seed = 1, subnetSize = 24, format = LATEST_FORMAT) {
     this.random = seededRandom(seed)
     const { store } = this.machine
     this.control = new ControlPlane(

@@ -1,7 +1,6 @@
 /** Predicts the effect of requests on a fake swarm, and checks that the predictions come true. */
 import { deepStrictEqual } from 'node:assert'
 import { seededRandom } from '../../base/random.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { ForkedStore } from '../prediction/forked-store.ts'
 import { Prediction, type Outcome } from '../prediction/prediction.ts'
@@ -49,7 +48,7 @@ export async function checkPredictions(
   requests: readonly Event[],
   seed: number,
 ): Promise<void> {
-  const swarm = new MirroredSwarm(seed, 27, LATEST_FORMAT)
+  const swarm = new MirroredSwarm(seed, 27)
   await swarm.start(3)
   for (const event of history) {
     await applyEvent(swarm, event)

@@ -1,6 +1,5 @@
 /** Runs a sequence of events on a fake swarm and checks that its services converge. */
 import { assert } from '../../base/assert.ts'
-import { FIRST_FORMAT } from '../../store/format.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isUsable } from '../orchestrator/slots.ts'
 import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
@@ -21,7 +20,7 @@ export async function converge(
   events: readonly Event[],
   seed: number,
   latencyMs: number,
-  format = FIRST_FORMAT,
+  format?: number,
 ): Promise<void> {
   const swarm = new FakeSwarm(seed, 27, format)
   const disks = new FakeDisks(swarm)

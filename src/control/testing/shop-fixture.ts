@@ -1,5 +1,4 @@
 /** A fake swarm with disks and several sites, for tests of `skein.replicas-per-site`. */
-import { LATEST_FORMAT } from '../../store/format.ts'
 import { SITE_LABEL } from '../../store/specs/node-labels.ts'
 import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
@@ -23,7 +22,7 @@ export class Shops {
   readonly disks: FakeDisks
 
   constructor(seed: number) {
-    this.swarm = new FakeSwarm(seed, 24, LATEST_FORMAT)
+    this.swarm = new FakeSwarm(seed)
     this.disks = new FakeDisks(this.swarm)
   }
 

@@ -1,4 +1,5 @@
 /** Helpers that build specs and inspect tasks in control plane tests. */
+import { LATEST_FORMAT } from '../../store/format.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Labels, MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
@@ -42,3 +43,13 @@ export function perNode(tasks: readonly Task[]): Record<string, number> {
   for (const task of tasks) counts[task.nodeId] = (counts[task.nodeId] ?? 0) + 1
   return counts
 }
+
+/** The two cases in which a stop-first update stops a task before it prepares the replacement. */
+export const WITHOUT_HANDOVERS = [
+  {
+    when: 'with download-first off',
+    format: LATEST_FORMAT,
+    labels: { 'skein.download-first': 'off' },
+  },
+  { when: 'in format 3', format: 3, labels: {} },
+] as const

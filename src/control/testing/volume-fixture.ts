@@ -1,6 +1,5 @@
 /** A fake swarm with disks, for tests of the leader's decisions about volumes. */
 import { defined } from '../../base/assert.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -32,16 +31,12 @@ export class Fixture {
   /** The first task of the first service. */
   firstId = ''
 
-  constructor(format: number) {
+  constructor(format?: number) {
     this.swarm = new FakeSwarm(1, 24, format)
     this.disks = new FakeDisks(this.swarm)
   }
 
-  static async start(
-    specs: readonly ServiceSpec[],
-    nodes = 3,
-    format: number = LATEST_FORMAT,
-  ): Promise<Fixture> {
+  static async start(specs: readonly ServiceSpec[], nodes = 3, format?: number): Promise<Fixture> {
     const fixture = new Fixture(format)
     const { swarm } = fixture
     fixture.disks.start()

@@ -1,7 +1,6 @@
 /* Tests that volumes are copied on schedule, follow a drain, and outlive their node. */
 import test from 'ava'
 import { defined } from '../../base/assert.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { removeService, updateNode } from '../commands/commands.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
@@ -453,7 +452,7 @@ test('labels that cannot work are refused, and those without effect cause a warn
     volumeLabelWarnings(store, database(MOVE, { name: 'app', replicas: 2 })).join(),
     /service db would not follow/,
   )
-  const alone = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const alone = new FakeSwarm()
   await alone.start(1)
   t.regex(
     volumeLabelWarnings(alone.store, database(HOURLY)).join(),

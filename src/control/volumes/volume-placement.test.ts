@@ -346,7 +346,7 @@ test('every run of a job uses the same node', async (t) => {
 })
 
 test('a task that is evicted before the leader has seen it run still leaves a record', async (t) => {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(2)
   const id = swarm.createService(withTemplate(database(), NOT_ON_HDD))
   await swarm.settle(20)
@@ -360,7 +360,7 @@ test('a task that is evicted before the leader has seen it run still leaves a re
 })
 
 test('a task that is evicted in a pass with no room for its record still leaves one', async (t) => {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(2)
   swarm.setAvailability('n1', 'pause')
   const id = swarm.createService(withTemplate(database(), NOT_ON_HDD))

@@ -31,7 +31,7 @@ class ScaledSwarm extends FakeSwarm {
   readonly loops = testLoops({ store: this.store, clock: this.autoscalerClock })
   autoscaler = this.#newAutoscaler()
 
-  static async create(nodes = 2, format = 3): Promise<ScaledSwarm> {
+  static async create(nodes = 2, format?: number): Promise<ScaledSwarm> {
     const swarm = new ScaledSwarm(1, 24, format)
     await swarm.start(nodes)
     return swarm

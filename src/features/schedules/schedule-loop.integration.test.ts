@@ -30,7 +30,7 @@ const NIGHTLY = { 'skein.schedule': '0 3 * * *' }
 
 /** A swarm with one job. */
 class World {
-  readonly swarm = new FakeSwarm(1, 24, 3)
+  readonly swarm: FakeSwarm
   /** The scheduled time of every run that has started. */
   readonly started: string[] = []
   id = ''
@@ -39,8 +39,17 @@ class World {
   #offsetMs = 0
   #loop: AsyncDisposable | undefined
 
-  static async create(t: ExecutionContext, labels: Labels, fields: Partial<ServiceSpec> = {}) {
-    const world = new World()
+  constructor(format?: number) {
+    this.swarm = new FakeSwarm(1, 24, format)
+  }
+
+  static async create(
+    t: ExecutionContext,
+    labels: Labels,
+    fields: Partial<ServiceSpec> = {},
+    format?: number,
+  ) {
+    const world = new World(format)
     const { swarm } = world
     await swarm.start(2)
     t.teardown(() => Promise.all([world.depose(), swarm.depose()]))
@@ -316,7 +325,7 @@ test('a waiting run fails when it is too late, and a manual run replaces it', as
 })
 
 test('a swarm with older nodes accepts dependencies, but does not wait for them', async (t) => {
-  const world = await World.create(t, AFTER_DB)
+  const world = await World.create(t, AFTER_DB, {}, 3)
   await world.elect('2026-06-01T05:00Z')
   t.deepEqual([world.states, formatForLabels(AFTER_DB)], [['completed'], 3])
 })

@@ -150,7 +150,7 @@ test('an alert from an earlier boot does not count as the alert about a restart'
 })
 
 async function managerApi(onSurvey = () => 0) {
-  const swarm = new FakeSwarm(1)
+  const swarm = new FakeSwarm()
   await swarm.start(1, { spec: { ...nodeDraft('n0').spec, Role: 'manager' } })
   const clocks = { offsets: () => [], refresh: () => Promise.resolve(void onSurvey()) }
   const status = { nodeId: 'n0', state: 'active', controlAvailable: true, remoteManagers: [] }

@@ -13,7 +13,7 @@ const RULE: NetworkRule = {
 }
 
 async function startSwarm(mode?: RuleMode): Promise<FakeSwarm> {
-  const swarm = new FakeSwarm(1, 24, 3)
+  const swarm = new FakeSwarm()
   await swarm.start(1)
   if (mode === undefined) return swarm
   const object = { id: POLICY_ID, spec: { admission: {}, network: [{ ...RULE, mode }] } }

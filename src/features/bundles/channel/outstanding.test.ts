@@ -1,13 +1,12 @@
 import test from 'ava'
 import { FakeSwarm } from '../../../control/testing/fake-swarm.ts'
 import { withImage } from '../../../control/testing/specs.ts'
-import { LATEST_FORMAT } from '../../../store/format.ts'
 import { STACK_LABEL } from '../../../store/specs/spec.ts'
 import { serviceSpec } from '../../../store/testing/fixtures.ts'
 import { withOutstanding } from './outstanding.ts'
 
 test('a result names the sites and the other nodes that have missed the version', async (t) => {
-  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  const swarm = new FakeSwarm()
   await swarm.start(4)
   for (const [id, site] of Object.entries({ n0: 'north', n1: 'south', n2: 'west' }))
     swarm.updateNode(id, ({ spec }) => ({ spec: { ...spec, Labels: { 'skein.site': site } } }))
