@@ -1,5 +1,4 @@
-// All tests that live next to the sources. `cluster-tests/` has the configurations that split them
-// into tiers, and those of its own tests.
+// All tests that live next to the sources. `cluster-tests/ava.config.js` has the others.
 import { withoutProxies } from './src/base/testing/proxy-variables.ts'
 import { countSkips } from './src/base/testing/skip-count.ts'
 import { WITHOUT_DOCKER } from './src/base/testing/without-docker.ts'

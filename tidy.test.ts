@@ -3,7 +3,7 @@
  * and the patterns that are banned in some places. `docs/internals/architecture.md` describes the
  * folders. Each finding explains how to fix it.
  */
-import { globSync, readFileSync, readdirSync } from 'node:fs'
+import { existsSync, globSync, readFileSync, readdirSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import test from 'ava'
 import { INTENTIONAL_DIFFERENCES } from './cluster-tests/docker-answers/differences.ts'
@@ -509,8 +509,8 @@ test('every intentional difference from dockerd is explained in docs/reference/d
   t.deepEqual(undocumented, [])
 })
 
-test('every file on the retry list exists', (t) => {
-  const missing = Object.keys(RETRIED_FILES).filter((pattern) => globSync(pattern).length === 0)
+test('the retry list names existing files, and no patterns', (t) => {
+  const missing = Object.keys(RETRIED_FILES).filter((file) => !existsSync(file))
   t.deepEqual(missing, [])
 })
 

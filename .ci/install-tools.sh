@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Installs the programs that tests run against Skein: the docker CLI, Compose, a registry, Prometheus, Alertmanager,
-# skopeo, Buildah, restic, keepalived, containerd, gVisor, Chromium, journald, sshd, a software TPM and, if micromamba is
-# available, cosign and actionlint. Requires root on Debian or Ubuntu. Programs that are already installed are left alone.
+# skopeo, Buildah, restic, keepalived, containerd, gVisor, Chromium, journald, sshd, a software TPM, PostgreSQL, Pebble,
+# docker-py, debootstrap and, if micromamba is available, cosign, actionlint, Traefik and grpcurl. Requires root on Debian
+# or Ubuntu. Programs that are already installed are left alone.
 #
 # Installing most of them as packages would start a server, so only their binaries are extracted.
 set -euo pipefail
@@ -9,8 +10,13 @@ set -euo pipefail
 target=/usr/local/bin
 has() { PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin command -v "$1" >/dev/null; }
 has_all() { for program; do has "$program" || return; done; }
+has_postgres() { compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null; }
+has_docker_py() { /usr/bin/python3 -c 'import docker' 2>/dev/null; }
+install_packages() { DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@"; }
+from_conda=(cosign actionlint traefik grpcurl)
 if has_all docker docker-compose docker-registry skopeo buildah prometheus promtool prometheus-alertmanager chromium &&
-  has_all containerd journalctl keepalived restic runsc sshd swtpm tpm2_create && { has_all cosign actionlint || ! has micromamba; }; then
+  has_all containerd journalctl keepalived restic runsc sshd swtpm tpm2_create pebble debootstrap &&
+  has_postgres && has_docker_py && { has_all "${from_conda[@]}" || ! has micromamba; }; then
   exit 0
 fi
 
@@ -31,20 +37,26 @@ unpack() {
 }
 
 apt-get update -qq
-has skopeo || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends skopeo
-has buildah || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends buildah
-has restic || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends restic
-has keepalived || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends keepalived
-has journalctl || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends systemd
+for program in skopeo buildah restic keepalived pebble debootstrap; do
+  has $program || install_packages $program
+done
+has_docker_py || install_packages python3-docker
+if ! has_postgres; then
+  # The tests run their own servers. This setting keeps the package from creating and starting one.
+  mkdir -p /etc/postgresql-common/createcluster.d
+  echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.d/skein-tests.conf
+  install_packages postgresql
+  rm /etc/postgresql-common/createcluster.d/skein-tests.conf
+fi
+has journalctl || install_packages systemd
 if ! has sshd; then
   # The tests start their own sshd. This file keeps the package's service from starting.
   mkdir -p /etc/ssh && touch /etc/ssh/sshd_not_to_be_run
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends openssh-server
+  install_packages openssh-server
 fi
-has_all swtpm tpm2_create ||
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends swtpm tpm2-tools libtss2-tcti-swtpm0
-# Debian 12 has no packages for these two. The builds from conda-forge are self-contained.
-for program in cosign actionlint; do
+has_all swtpm tpm2_create || install_packages swtpm tpm2-tools libtss2-tcti-swtpm0
+# Debian 12 has no packages for these. The builds from conda-forge are self-contained.
+for program in "${from_conda[@]}"; do
   if has "$program" || ! has micromamba; then continue; fi
   micromamba create -q -y -p "$work/conda-$program" --override-channels -c conda-forge "$program"
   install -m 755 "conda-$program/bin/$program" "$target"
@@ -52,7 +64,7 @@ done
 # Ubuntu ships Chromium only as a snap, so the browser tests are skipped there.
 . /etc/os-release
 if [ "$ID" != ubuntu ] && ! has chromium; then
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends chromium fonts-dejavu-core
+  install_packages chromium fonts-dejavu-core
 fi
 unpack docker-registry docker-registry
 unpack prometheus prometheus

@@ -1,4 +1,5 @@
-// These tests start real containers and daemons on fixed addresses, so one file runs at a time.
+// The cluster tests. They start real containers and daemons on fixed addresses, so one file runs at
+// a time. `runner/file-sets.ts` divides them into suites.
 import { withoutProxies } from '../src/base/testing/proxy-variables.ts'
 import { countSkips } from '../src/base/testing/skip-count.ts'
 import { WITHOUT_DOCKER } from '../src/base/testing/without-docker.ts'
@@ -6,20 +7,15 @@ import { withoutSsh } from '../src/base/testing/without-ssh.ts'
 
 export default {
   extensions: ['ts'],
-  files: [
-    'cluster-tests/**/*.test.ts',
-    '!cluster-tests/on-demand/**',
-    // This file runs with the unit tests.
-    '!cluster-tests/docker-answers/recorded.test.ts',
-  ],
+  files: ['cluster-tests/**/*.test.ts'],
   environmentVariables: {
     ...countSkips(),
     ...withoutProxies(),
     ...withoutSsh(),
     ...WITHOUT_DOCKER,
   },
-  // This is an idle timeout. On a busy machine some tests wait for minutes.
-  timeout: '300s',
+  // This idle timeout is enough for the slowest file. Each suite has a shorter one.
+  timeout: '60m',
   concurrency: 1,
   serial: true,
   workerThreads: false,

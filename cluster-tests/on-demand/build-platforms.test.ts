@@ -18,7 +18,9 @@ const QEMU = findTool('qemu-aarch64-static')
 const canEmulate = QEMU !== undefined && process.arch === 'x64'
 const test = testUnless(
   firstMissing('root', 'overlays', 'busybox', 'buildah', 'skopeo', 'docker', 'docker-registry') ??
-    (canEmulate ? undefined : { need: 'qemu', reason: 'qemu-user-static on x86-64 is required' }),
+    (canEmulate
+      ? undefined
+      : { need: 'qemu-user', reason: 'qemu-user-static on x86-64 is required' }),
 ).serial
 
 const REGISTRY = '127.212.0.9:5000'

@@ -2,19 +2,17 @@
  * Deploys the Compose projects in `testdata/apps/` from a laptop to two nodes, each with one
  * `skein deploy`. The nodes cannot see the laptop's files, and only the worker has the devices.
  */
-import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import { ROOT, SKEIN, run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { writeStandInGpu } from '../../src/runtime/testing/stand-in-gpu.ts'
+import { appImages, canMakeAppImages } from '../harness/app-images.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { installFakeSsh } from '../harness/ssh.ts'
 
-const PACKAGES =
-  'busybox cron dnsmasq-base mosquitto mosquitto-clients prometheus-node-exporter rsyslog'
-const IMAGES = join(process.env['SKEIN_CONTAINER_PLACE'] ?? '/var/tmp/skein-container', 'apps.tar')
 const SUBNET = '198.51.100'
 const TIMEOUT_MS = 800_000
 
@@ -65,8 +63,7 @@ const APPS: Readonly<Record<string, App>> = {
   kiosk: { probe: ['get $NODE:8090', /^kiosk in the lobby, release 3$/m] },
 }
 
-const canMakeImages = existsSync(IMAGES) || existsSync('/usr/sbin/debootstrap')
-const missing = canMakeImages
+const missing = canMakeAppImages()
   ? firstMissing('root', 'namespaces', 'nftables', 'overlays', 'busybox', 'buildah')
   : { need: 'debootstrap', reason: 'debootstrap is not installed' }
 const appTest = testUnless(missing).serial
@@ -82,8 +79,7 @@ async function succeed(program: string, args: readonly string[], env = {}): Prom
 }
 
 async function startSite() {
-  const make = join(ROOT, 'examples/debian-images/make.sh')
-  if (!existsSync(IMAGES)) await succeed(make, [IMAGES, ...PACKAGES.split(' ')])
+  const images = appImages()
   const directory = mkdtempSync(join(tmpdir(), 'skein-apps-'))
   resources.defer(() => rmSync(directory, { recursive: true }))
   const [laptop, cdi, bin] = [
@@ -114,7 +110,7 @@ async function startSite() {
   await swarm.tolerateSlowStarts()
   await swarm.loadImage()
   const manager = swarm.node(0)
-  await succeed(SKEIN, ['-H', `unix://${manager.socket}`, 'image', 'load', '--input', IMAGES])
+  await succeed(SKEIN, ['-H', `unix://${manager.socket}`, 'image', 'load', '--input', images])
   installFakeSsh(bin, manager)
   const env = {
     PATH: `${bin}:${process.env['PATH'] ?? ''}`,

@@ -8,7 +8,7 @@ import { SYSTEM_PATH } from '../../src/base/testing/system-path.ts'
 import { GuestError } from '../guest/guest-run.ts'
 import { runInUml } from '../guest/uml.ts'
 import { SANDBOX } from '../harness/sandbox.ts'
-import { listFiles, loadSettings } from '../runner/test-files.ts'
+import { FILE_SETS, WITHOUT_LONG } from '../runner/file-sets.ts'
 import { UML_PARAMETERS, prepare } from './debian/hardware.ts'
 import { BUILD_FOLDER, buildPackage } from './debian/skein-package.ts'
 
@@ -36,7 +36,7 @@ async function passes(file: string, kernel: string): Promise<boolean> {
   const { status, stdout, stderr } = await runInUml(
     {
       tier: 'uml',
-      command: [ADAPT_GUEST, ...SANDBOX, ...ava, '--match', '!* (long)*', file],
+      command: [ADAPT_GUEST, ...SANDBOX, ...ava, ...WITHOUT_LONG, file],
       cwd: ROOT,
       timeoutMs: TIMEOUT_MS,
       memoryMib: MEMORY_MIB,
@@ -66,10 +66,7 @@ const [folder] = await Promise.all([prepare('kernel', 'built-uml'), buildPackage
 mkdirSync(COMPILE_CACHE, { recursive: true })
 if (!values.resume || !existsSync(PASSED)) writeFileSync(PASSED, '')
 const passed = readFileSync(PASSED, 'utf8').split('\n')
-const files =
-  positionals.length > 0
-    ? positionals
-    : listFiles(await loadSettings('cluster-tests/daemons.config.js'))
+const files = positionals.length > 0 ? positionals : FILE_SETS.daemons.files()
 const failed: string[] = []
 const queue = files.filter((name) => !passed.includes(name))
 const worker = async (): Promise<void> => {

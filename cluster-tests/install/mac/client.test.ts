@@ -1,7 +1,7 @@
 /**
  * Builds the last commit on an imitation of macOS with the oldest supported Node, installs it outside
- * the checkout, and uses it against a real daemon. It needs the npm registry, so it has a
- * configuration of its own instead of being in `on-demand/`, whose tests have no outside network.
+ * the checkout, and uses it against a real daemon. It needs the npm registry, so it is a
+ * suite of its own instead of being in `on-demand/`, whose tests have no outside network.
  */
 import { execFileSync, spawnSync } from 'node:child_process'
 import { mkdirSync, readFileSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs'
