@@ -7,7 +7,7 @@ import { findEntry, type Entry } from './parser/entry.ts'
 import { GUESSES, findGuess } from './parser/guesses.ts'
 import { SECTIONS, inSections } from './parser/help-sections.ts'
 import { HELP_TOPICS } from './parser/help-topics.ts'
-import { checkArgumentCount, parseArguments } from './parser/parse-arguments.ts'
+import { parseCommand } from './testing/parse-command.ts'
 import { runInProcess } from './testing/skein.ts'
 
 const ENVIRONMENT = { HOME: '/nonexistent', SKEIN_HOST: 'unix:///nonexistent/skein.sock' }
@@ -24,16 +24,6 @@ const ENTRIES = new Map<string, Entry>([
   ),
 ])
 
-/** Parses the words after `skein` without running them, and returns the command's name. */
-async function parse(words: readonly string[]): Promise<string> {
-  const length = ENTRIES.has(words.slice(0, 2).join(' ')) ? 2 : 1
-  const path = words.slice(0, length).join(' ')
-  const command = await ENTRIES.get(path)?.load()
-  if (command === undefined) throw new Error(`skein ${words.join(' ')}: no such command`)
-  checkArgumentCount(command, path, parseArguments(command, words.slice(length)))
-  return path
-}
-
 /** Returns the arguments of each `skein` command in a line, up to a pipe or a redirection. */
 function invocations(line: string): string[][] {
   const words = shellWords(line.replaceAll('\\\n', '')) ?? []
@@ -41,8 +31,7 @@ function invocations(line: string): string[][] {
     if (word !== 'skein' || words[index - 1]?.startsWith('--') === true) return []
     const rest = words.slice(index + 1)
     const end = rest.findIndex((other) => /^(?:[<>|]|&&|\|\|)$/.test(other))
-    const args = end === -1 ? rest : rest.slice(0, end)
-    return [/^(?:-c|-H|--context|--host)$/.test(args[0] ?? '') ? args.slice(2) : args]
+    return [end === -1 ? rest : rest.slice(0, end)]
   })
 }
 
@@ -76,13 +65,13 @@ test('every example is a valid use of its own command', async (t) => {
     const command = await entry.load()
     for (const { line } of command.examples ?? []) {
       const loaded = []
-      for (const words of invocations(line)) loaded.push(await parse(words))
+      for (const words of invocations(line)) loaded.push(await parseCommand(words))
       // `skein build` and `skein image build` are one command.
       const names = loaded.map((name) => name.split(' ').at(-1))
       t.true(names.includes(path.split(' ').at(-1)), `${path}: ${line}`)
     }
   }
-  await t.throwsAsync(parse(['deploy', '--no-such-flag']), { message: /unknown flag/ })
+  await t.throwsAsync(parseCommand(['deploy', '--no-such-flag']), { message: /unknown flag/ })
   t.regex(
     (await type('node update --help')).out,
     /\nExamples:\n {2}# Move.*\n {2}skein node update/,
@@ -110,7 +99,7 @@ test('every guess leads to a command that exists, and is not a command itself', 
     const { line = '' } = findGuess(typed.split(' ')) ?? {}
     const words = line.split(' ')
     if (words[0] === 'help') t.true(HELP_TOPICS.has(words[1] ?? ''), typed)
-    else await t.notThrowsAsync(parse(words), typed)
+    else await t.notThrowsAsync(parseCommand(words), typed)
     const { exitCode, out, err } = await type(typed)
     t.deepEqual({ exitCode, out }, { exitCode: 1, out: '' }, typed)
     t.true(err.includes(`\nDid you mean 'skein ${line}'?\n`), `${typed}\n${err}`)

@@ -19,7 +19,7 @@ import { processEnvironment, type CliEnvironment } from './environment.ts'
 import { packageVersion } from '../host/program-files.ts'
 
 /** The top-level program, with the global flags that precede the command. */
-const PROGRAM: Command = {
+export const PROGRAM: Command = {
   usage: '[OPTIONS] COMMAND [ARG...]',
   short: 'A decentralised container orchestrator for unattended machines',
   flags: [

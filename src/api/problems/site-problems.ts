@@ -68,7 +68,7 @@ export function allSitesProblem(
     Subject: pluralise(sites.length, 'site'),
     Advice: incident.isEnding
       ? 'wait for the nodes to reconnect; see: skein node ls'
-      : "check the managers' own uplink and firewall first; see: skein node links",
+      : "check the managers' own uplink and firewall first; see: skein node ls --links",
   }
 }
 

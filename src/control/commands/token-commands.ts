@@ -1,7 +1,7 @@
 /** Creates labelled join tokens, and counts their uses. */
 import { SwarmError, invalidArgument } from '../../base/errors.ts'
 import { floatingLabelProblem } from '../../store/specs/floating-label.ts'
-import { MANAGER_LABEL, nodeLabelProblem } from '../../store/specs/node-labels.ts'
+import { CANDIDATE, MANAGER_LABEL, nodeLabelProblem } from '../../store/specs/node-labels.ts'
 import type { LabelledToken, LabelledTokenSpec } from '../../store/tables/labelled-tokens.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -42,7 +42,8 @@ function labelProblem(store: StoreView, { Labels }: LabelledTokenSpec): string |
   if (Object.hasOwn(Labels, MANAGER_LABEL)) {
     return (
       `label ${MANAGER_LABEL} is not allowed, because a promoted node can read every secret; ` +
-      'once the node has joined, add the label with: skein node update --label-add'
+      'once the node has joined, add the label with: ' +
+      `skein node update --label-add ${MANAGER_LABEL}=${CANDIDATE} NODE`
     )
   }
   if (Object.hasOwn(Labels, '')) return 'a label has no name; use the form KEY=VALUE'

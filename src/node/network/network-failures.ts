@@ -40,7 +40,7 @@ export function networkFailures(faults: NetworkFaults): Record<string, Limitatio
     }),
     'overlay paths': failureOf(faults.paths, {
       effect: 'tasks cannot reach the tasks on another node',
-      advice: 'run skein node links and skein doctor on the node',
+      advice: 'run skein node ls --links and skein doctor on the node',
       affects: ['overlay-networks'],
     }),
     dns: failureOf(faults.dns, { effect: 'service names do not resolve', affects: ['tasks'] }),

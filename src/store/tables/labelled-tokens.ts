@@ -43,7 +43,7 @@ export const labelledTokens: TableDefinition<LabelledToken, 'name'> = {
     throw new SwarmError(
       'FAILED_PRECONDITION',
       `a swarm can have at most ${LABELLED_TOKENS_MAX} labelled join tokens; ` +
-        'remove one with: skein swarm join-token rm',
+        'remove one with: skein swarm join-token rm NAME',
     )
   },
 }

@@ -62,7 +62,7 @@ export const webhooks: TableDefinition<Webhook, 'name'> = {
     if (kept.length + others.length <= WEBHOOKS_MAX) return
     throw new SwarmError(
       'FAILED_PRECONDITION',
-      `a swarm can have at most ${WEBHOOKS_MAX} webhooks; remove one with: skein alert rm`,
+      `a swarm can have at most ${WEBHOOKS_MAX} webhooks; remove one with: skein alert rm WEBHOOK`,
     )
   },
 }

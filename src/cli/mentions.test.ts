@@ -1,0 +1,117 @@
+/** Checks that the CLI accepts every `skein` command that a message, a page or a script names. */
+import { globSync, readFileSync } from 'node:fs'
+import test from 'ava'
+import { defined } from '../base/assert.ts'
+import { errorText } from '../base/errors.ts'
+import { shellWords } from '../formats/shell-words.ts'
+import { GROUPS, groupNamed } from './commands.ts'
+import {
+  UNKNOWN,
+  mentionsInMessage,
+  mentionsInPage,
+  mentionsInScript,
+  mentionsInSource,
+  type Mention,
+} from './testing/mentions.ts'
+import { parseCommand } from './testing/parse-command.ts'
+
+const FILES = globSync(
+  [
+    '*.md',
+    '{bench,cluster-tests,native}/**/*.md',
+    '{docs,examples,scripts,src}/**/*.{md,ts,tsx,sh,yml,yaml}',
+  ],
+  { exclude: ['**/node_modules', '**/testing', '**/testdata', '**/*.test.ts'] },
+)
+
+/** Labels in file headers and in the input of hashes, signatures and encryption. */
+const LABELS = `backup, beacon, bridge …, chunk …, cluster secrets, data key, environment, join 1,
+  join token name 1, key, key for a task, labelled token 1, manager certificate 1, network,
+  node box, node key, probe, registry account, root succession 1, store, unlock key,
+  volume options, workload identity …`
+
+/** Text that follows `skein`, but is not meant to be a command. */
+const EXCEPTIONS = new Set([
+  ...LABELS.split(/,\s+/),
+  // The command that CONTRIBUTING.md shows how to add.
+  'census',
+  // An entry in a record of the public surface.
+  'node ls: column 2 is HOSTNAME',
+  // Skein's SELinux module has the program's name.
+  'to run containers',
+  // A warning in which the command is the subject of the sentence.
+  'doctor checks this machine',
+])
+
+/** A word that the reader or the program replaces. */
+const PLACEHOLDER = /^(?:[A-Z][A-Z_]*|(?!-).*[…$].*|<.*>|\.\.\.)$/
+const SUBSTITUTION = /\$\(.*?\)+|\{\{ .*? \}\}/g
+const OPTIONAL = / \[[^\]]*\](?:\.\.\.)?(?= |$)/g
+
+function mentionsInFile(path: string): Mention[] {
+  const text = readFileSync(path, 'utf8')
+  if (path.endsWith('.md')) return mentionsInPage(text)
+  // Most files have no command outside their comments, and need not be parsed.
+  if (!text.includes('skein ') || !/^(?! *(?:\/?\*|\/\/)).*skein /m.test(text)) return []
+  if (path.endsWith('.tsx')) return mentionsInSource(text, 'tsx')
+  return path.endsWith('.ts') ? mentionsInSource(text) : mentionsInScript(text)
+}
+
+/** Returns the command lines that a mention may stand for. */
+function readingsOf({ line, extent }: Mention): string[][] {
+  const text = line.replaceAll(SUBSTITUTION, UNKNOWN).replaceAll(OPTIONAL, '')
+  // A placeholder becomes 0, which every type of flag accepts.
+  const words = defined(shellWords(text), 'a line with matching quotes').map((word) =>
+    PLACEHOLDER.test(word) ? '0' : word.replace(/=(?:[A-Z]+|.*[…$].*)$/, '=0'),
+  )
+  const [first = '', second, ...rest] = /^-[Hc]$/.test(words[0] ?? '') ? words.slice(2) : words
+  if (second === '0' && (['0', 'help'].includes(first) || groupNamed(first))) return [[]]
+  if (first === '0') return Object.keys(GROUPS).map((group) => [group, second ?? '-h', ...rest])
+  // A computed word may be a flag, and a sentence may name a flag without its value.
+  const withoutLast = line.endsWith(` ${UNKNOWN}`) && words.length === 3 ? [words.slice(0, 2)] : []
+  return [words, ...withoutLast, ...(extent === 'whole' ? [] : [[...words, '0']])]
+}
+
+async function problemsOf(mentions: readonly Mention[]): Promise<string[]> {
+  const problems = []
+  for (const mention of mentions) {
+    try {
+      await Promise.any(readingsOf(mention).map((words) => parseCommand(words, mention.extent)))
+    } catch (error) {
+      const reason = error instanceof AggregateError ? error.errors[0] : error
+      problems.push(`skein ${mention.line} (${errorText(reason).split('\n')[0]})`)
+    }
+  }
+  return problems
+}
+
+test('every skein command in a message, a page or a script parses', async (t) => {
+  const problems = []
+  const lines = new Set<string>()
+  for (const path of FILES) {
+    const mentions = mentionsInFile(path)
+    for (const { line } of mentions) lines.add(line)
+    const found = await problemsOf(mentions.filter(({ line }) => !EXCEPTIONS.has(line)))
+    problems.push(...found.map((problem) => `${path}: ${problem}`))
+  }
+  t.deepEqual(problems, [])
+  t.deepEqual(EXCEPTIONS.difference(lines), new Set(), 'every exception is still needed')
+  t.true(lines.has('service scale notes_db=0'), 'the tutorial is checked')
+})
+
+test('an unknown command or flag, or a wrong number of arguments, is detected', async (t) => {
+  const mistakes = [
+    mentionsInSource("advise('run skein node links and look at the routes')"),
+    mentionsInSource('advise(`see: skein service ps ` + `--no-truncate ${name}`)'),
+    mentionsInSource('advise(`use skein ${kind} rotat ${name}`)'),
+    mentionsInSource("advise(`${isOld ? 'remove one with: skein alert rm' : ''}`)"),
+    mentionsInSource('<Empty command="skein volume make NAME" />', 'tsx'),
+    mentionsInMessage('Run "skein swarm unlock KEY" first.'),
+    mentionsInPage('Then run `skein service\nscal web=1`.'),
+    mentionsInPage('```sh\ncat x | sudo skein -H ssh://a deploy \\\n  --dry\n```'),
+    mentionsInScript('./skein service scale # all of them'),
+  ]
+  for (const [index, mentions] of mistakes.entries()) {
+    t.is((await problemsOf(mentions)).length, 1, `mistake ${index}`)
+  }
+})
