@@ -94,7 +94,7 @@ export class FakeSwarm implements Proposer {
   readonly #lastHeardMs = new Map<string, number>()
   #index = 0
 
-  constructor(seed = 1, subnetSize = 24, format = LATEST_FORMAT) {
+  constructor(seed = 1, subnetSize = 24, format: number = LATEST_FORMAT) {
     this.random = seededRandom(seed)
     const { store } = this.machine
     this.control = new ControlPlane(

@@ -44,7 +44,8 @@ const direct = withDirectFrames(plain, WINDOW_BYTES)
 
 /** Opens a stream over a connection that splits what is sent at arbitrary points. */
 async function streamPair(from: () => StreamMuxerFactory, to: () => StreamMuxerFactory) {
-  const [outbound, inbound] = multiaddrConnectionPair({ delay: 0, maxMessageSize: 50_001 })
+  const end = { maxMessageSize: 50_001 }
+  const [outbound, inbound] = multiaddrConnectionPair({ delay: 0, outbound: end, inbound: end })
   const accepted = new Promise<Stream>((resolve) => {
     to()
       .createStreamMuxer(inbound)

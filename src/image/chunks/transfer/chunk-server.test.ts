@@ -32,6 +32,7 @@ test('an overloaded node turns requests away before their senders give up on the
     peers: network.node('origin'),
     packer: new FramePacker(layers),
     find: () => Promise.resolve(source),
+    isCopy: () => false,
     assertMayFetch: () => Promise.resolve(),
   })
   const request = {
