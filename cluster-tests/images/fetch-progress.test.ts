@@ -10,13 +10,17 @@ import { TestSwarm } from '../harness/swarm.ts'
 const PROGRESS = String.raw`[\d.]+[kM]?B of [\d.]+MB from n1`
 
 testRequiring('docker', 'busybox')(
-  'a fetch shows its bytes and source wherever tasks are listed',
+  'a rate-limited fetch shows its bytes and source wherever tasks are listed',
   async (t) => {
-    await using swarm = new TestSwarm(2, 165, [{}, { env: { SKEIN_IMAGE_RATE: '100k' } }])
+    // Apply the limit to all of 127.0.0.0/8, because on loopback the node that accepts a connection
+    // sees 127.0.0.1 as the source address.
+    const env = { SKEIN_IMAGE_RATE: '127.0.0.0/8=100k,registry=1M' }
+    await using swarm = new TestSwarm(2, 165, [{}, { env }])
     await swarm.start()
     await swarm.form(1)
     await swarm.tolerateSlowStarts()
-    const manager = swarm.node(0)
+    const [manager, worker] = [swarm.node(0), swarm.node(1)]
+    t.regex(await skeinOk(worker, 'info'), /\n Image Rate: 127\.0\.0\.0\/8=100k, registry=1M\n/)
     const output = join(swarm.directory, 'large.tar')
     await makeDemoImage({ output, tag: 'large:1', content: randomBytes(12_000_000) })
     await skeinOk(manager, 'image', 'load', '--input', output)

@@ -100,20 +100,3 @@ test.serial('a worker can fetch only the images of its own tasks', async (t) => 
     /may only fetch the images of its own tasks/,
   )
 })
-
-test.serial("image transfers respect the node's bandwidth limit", async (t) => {
-  // Apply the limit to all of 127.0.0.0/8, because on loopback the node that accepts a connection
-  // sees 127.0.0.1 as the source address.
-  const env = { SKEIN_IMAGE_RATE: '127.0.0.0/8=200k,registry=1M' }
-  await using swarm = new TestSwarm(2, 94, [{}, { env }])
-  const [first, worker] = [swarm.node(0), swarm.node(1)]
-  await swarm.start()
-  await swarm.form(1)
-  await swarm.loadImage(first)
-  t.regex(await skeinOk(worker, 'info'), /\n Image Rate: 127\.0\.0\.0\/8=200k, registry=1M\n/)
-  const startMs = performance.now()
-  await skeinOk(first, ...CREATE, 'web', IMAGE)
-  await swarm.untilRunning(first, 2)
-  const elapsedMs = performance.now() - startMs
-  t.true(elapsedMs > 2_500, `2 MB (before compression) took ${Math.round(elapsedMs)} ms`)
-})

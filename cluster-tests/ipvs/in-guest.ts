@@ -17,8 +17,6 @@ export interface GuestCases {
   readonly tier: GuestKind
   /** The name of a file in this folder. */
   readonly program: string
-  /** Defaults to all of the program's cases. */
-  readonly titles?: readonly string[]
 }
 
 /** Boots a guest, runs the cases and returns their results by title. */
@@ -26,14 +24,10 @@ export function runCasesInGuest(cases: GuestCases): Promise<ReadonlyMap<string, 
   return retryOnCrash(cases.tier, () => runOnce(cases))
 }
 
-async function runOnce({
-  tier,
-  program,
-  titles = [],
-}: GuestCases): Promise<ReadonlyMap<string, CaseResult>> {
+async function runOnce({ tier, program }: GuestCases): Promise<ReadonlyMap<string, CaseResult>> {
   const { stdout, stderr, status } = await runInGuest({
     tier,
-    command: [process.execPath, join(import.meta.dirname, program), ...titles],
+    command: [process.execPath, join(import.meta.dirname, program)],
     timeoutMs: GUEST_TIMEOUT_MS,
     environment: { SKEIN_GUEST_TIER: tier, SKEIN_TEST_SEED: String(TEST_SEED) },
   })

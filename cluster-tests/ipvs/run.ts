@@ -1,7 +1,4 @@
-/**
- * Runs cases inside a guest and prints one line of JSON for each. If titles are given as arguments,
- * only those cases run.
- */
+/** Runs cases inside a guest and prints one line of JSON for each. */
 import { writeSync } from 'node:fs'
 import { setTimeout } from 'node:timers/promises'
 import { errorText } from '../../src/base/errors.ts'
@@ -36,11 +33,7 @@ export async function runCases(
   const load = loadNative()
   if (load.type === 'absent') throw new Error(load.reason)
   const { native } = load
-  const titles = process.argv.slice(2)
-  const selected = cases.filter(
-    (testCase) => titles.length === 0 || titles.includes(testCase.title),
-  )
-  for (const { title, run } of selected) {
+  for (const { title, run } of cases) {
     const notes: string[] = []
     const startedMs = performance.now()
     const running = run({ native, note: (text) => notes.push(text) })

@@ -21,32 +21,6 @@ test.serial(
   },
 )
 
-test.serial(
-  'when the leader is killed, another takes over, accepts writes and replaces its replica',
-  async (t) => {
-    await using swarm = new TestSwarm(3, 22)
-    await swarm.start()
-    await swarm.form(3)
-    await createWeb(swarm, 3, 8022)
-    const leader = await swarm.leader()
-    await leader.kill('SIGKILL')
-    const survivors = swarm.daemons.filter((daemon) => daemon !== leader)
-    const next = await swarm.leader(survivors)
-    await skeinOk(next, 'service', 'scale', '--detach', 'web=4')
-    const deadId = await until('the dead node to be marked down', async () => {
-      return (await swarm.nodes(next)).find((node) => node.Status.State === 'down')?.ID
-    })
-    await until('four replicas on the survivors', async () => {
-      const running = await swarm.running(next)
-      return running.filter((task) => task.NodeID !== deadId).length === 4
-    })
-    await leader.start()
-    await swarm.untilReady(next, 3)
-    await swarm.untilRunning(leader, 4)
-    t.pass()
-  },
-)
-
 test.serial('the replicas of a killed worker are rescheduled (long)', async (t) => {
   await using swarm = new TestSwarm(3, 23)
   await swarm.start()

@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import test from 'ava'
 import { api, skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+import { nodeIdOf } from '../harness/web.ts'
 
 async function roles(swarm: TestSwarm): Promise<string> {
   const nodes = await swarm.nodes(swarm.node(0))
@@ -16,7 +17,7 @@ async function roles(swarm: TestSwarm): Promise<string> {
     .join(' ')
 }
 
-test.serial('three nodes form a swarm, and promote and demote change their roles', async (t) => {
+test.serial('nodes are promoted and demoted, and a worker leaves and rejoins', async (t) => {
   await using swarm = new TestSwarm(3, 11)
   await swarm.start()
   await swarm.form(1)
@@ -33,8 +34,20 @@ test.serial('three nodes form a swarm, and promote and demote change their roles
       return (await skein(daemon, 'node', 'ls')).code === 0
     })
   }
-  await skeinOk(swarm.node(2), 'node', 'demote', workers[0]?.ID ?? '')
+  const second = swarm.node(1)
+  const oldId = await nodeIdOf(second)
+  await skeinOk(swarm.node(2), 'node', 'demote', oldId)
   await until('two managers', async () => (await roles(swarm)) === 'manager manager worker')
+  await untilInfoMatches(second, /Is Manager: false/)
+
+  await skeinOk(second, 'swarm', 'leave')
+  await until('the node that left to be down', async () => {
+    return (await swarm.nodes(first)).find(({ ID }) => ID === oldId)?.Status.State === 'down'
+  })
+  await skeinOk(first, 'node', 'rm', oldId)
+  await swarm.join(second, 'worker')
+  await swarm.untilReady(first, 3)
+  t.false((await swarm.nodes(first)).some(({ ID }) => ID === oldId))
 })
 
 test.serial('a worker rejects manager commands, as Docker does (long)', async (t) => {
@@ -47,7 +60,7 @@ test.serial('a worker rejects manager commands, as Docker does (long)', async (t
 })
 
 test.serial(
-  'joining fails with an invalid, rotated or malformed token, or one from another swarm',
+  'joining needs a current token of the same swarm, and a manager needs --force to leave',
   async (t) => {
     await using swarm = new TestSwarm(3, 13)
     await swarm.start()
@@ -83,6 +96,12 @@ test.serial(
     t.not(fresh, token)
     await skeinOk(second, 'swarm', 'join', '--token', fresh, address)
     await swarm.untilReady(first, 2)
+
+    const refused = await skein(foreign, 'swarm', 'leave')
+    t.not(refused.code, 0)
+    t.regex(refused.stderr, /force/)
+    await skeinOk(foreign, 'swarm', 'leave', '--force')
+    t.regex((await skein(foreign, 'node', 'ls')).stderr, /not a swarm manager/)
   },
 )
 
@@ -124,23 +143,6 @@ test.serial('a one-time token admits exactly one node (long)', async (t) => {
   t.regex(results.map(({ stderr }) => stderr).join(''), /has already been used/)
   await swarm.untilReady(first, 3)
   t.is((await swarm.nodes(first)).length, 3)
-})
-
-test.serial('a worker leaves, shows as down, is removed and rejoins', async (t) => {
-  await using swarm = new TestSwarm(2, 14)
-  await swarm.start()
-  await swarm.form(1)
-  const [first, second] = [swarm.node(0), swarm.node(1)]
-  const oldNodeId =
-    (await swarm.nodes(first)).find((node) => node.ManagerStatus === undefined)?.ID ?? ''
-  await skeinOk(second, 'swarm', 'leave')
-  await until('the node that left to be down', async () => {
-    return (await swarm.nodes(first)).some((node) => node.Status.State === 'down')
-  })
-  await skeinOk(first, 'node', 'rm', oldNodeId)
-  await swarm.join(second, 'worker')
-  await swarm.untilReady(first, 2)
-  t.false((await swarm.nodes(first)).some((node) => node.ID === oldNodeId))
 })
 
 test.serial(
@@ -240,16 +242,4 @@ test.serial('a swarm restored from a backup does not remove unknown nodes (long)
   await second.restart()
   await untilInfoMatches(second, restored)
   t.deepEqual(swarm.containerPids([second]), originalPids)
-})
-
-test.serial('a manager cannot leave without --force', async (t) => {
-  await using swarm = new TestSwarm(1, 15)
-  await swarm.start()
-  await swarm.form(1)
-  const rejected = await skein(swarm.node(0), 'swarm', 'leave')
-  t.not(rejected.code, 0)
-  t.regex(rejected.stderr, /force/)
-  await skeinOk(swarm.node(0), 'swarm', 'leave', '--force')
-  const again = await skein(swarm.node(0), 'node', 'ls')
-  t.regex(again.stderr, /not a swarm manager/)
 })

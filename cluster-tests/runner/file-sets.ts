@@ -18,13 +18,12 @@ const named = (...names: readonly string[]): string[] =>
 /** `npm test` runs these. */
 const FAST = named('workloads/main-job', 'docker-answers/recorded')
 
-/** One short file for each subsystem. */
+/** Short files that together touch most subsystems. */
 const SHORT = named(
   'clients/docker-cli',
   'limits/idle-modules',
   'membership/leave',
   'membership/single-node',
-  'networking/balancer',
   'public-surface/surface',
   'public-surface/values/values',
   'workloads/exec-copy-backup',

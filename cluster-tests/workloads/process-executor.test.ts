@@ -4,10 +4,10 @@
  */
 import { chmodSync, chownSync, existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
+import type { ExecutionContext } from 'ava'
 import { at } from '../../src/base/assert.ts'
 import { NOBODY, testRequiring } from '../../src/base/testing/needs.ts'
-import { skeinOk, until } from '../../scripts/daemon-process.ts'
+import { skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { distinctResponses, fetchText } from '../harness/http.ts'
 import { scrape } from '../harness/metrics.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
@@ -37,31 +37,33 @@ function unprivilegedSwarm(size: number, subnet: number): TestSwarm {
   return swarm
 }
 
-test.serial(
-  'an unprivileged swarm serves a published port on both nodes and reports its executor',
-  async (t) => {
-    await using swarm = unprivilegedSwarm(2, 44)
-    await swarm.start()
-    await swarm.form(1)
-    const first = swarm.node(0)
-    const info = await skeinOk(first, 'info')
-    t.log(/Executor.*\n.*/.exec(info)?.[0])
-    t.regex(info, /Executor: process/)
-    t.regex(info, /containers need root: this process is not root/)
-    const tasks = await createWeb(swarm, 2, 8044)
-    t.is(new Set(tasks.map((task) => task.NodeID)).size, 2, 'each node must have one replica')
-    for (const daemon of swarm.daemons) {
-      await until(`both replicas through ${daemon.host}`, async () => {
-        return (await distinctResponses(daemon.host, 8044, 4)).size === 2
-      })
-    }
-    const inspected = await skeinOk(first, 'node', 'inspect', 'self')
-    t.regex(inspected, /"skein.executor": "process"/)
-    const metrics = await scrape(first)
-    t.true(metrics.value('container_memory_working_set_bytes') > 0)
-    t.true(metrics.value('container_cpu_usage_seconds_total') >= 0)
-  },
-)
+function untilBothRespond(daemon: Daemon): Promise<boolean> {
+  return until(`both replicas through ${daemon.host}`, async () => {
+    return (await distinctResponses(daemon.host, 8044, 4)).size === 2
+  })
+}
+
+async function checkReports(t: ExecutionContext, daemon: Daemon): Promise<void> {
+  const info = await skeinOk(daemon, 'info')
+  t.log(/Executor.*\n.*/.exec(info)?.[0])
+  t.regex(info, /Executor: process/)
+  t.regex(info, /containers need root: this process is not root/)
+  t.regex(await skeinOk(daemon, 'node', 'inspect', 'self'), /"skein.executor": "process"/)
+  const metrics = await scrape(daemon)
+  t.true(metrics.value('container_memory_working_set_bytes') > 0)
+  t.true(metrics.value('container_cpu_usage_seconds_total') >= 0)
+}
+
+/** Kills both daemons. The processes must survive, and the new daemons must adopt them. */
+async function checkAdoption(t: ExecutionContext, swarm: TestSwarm): Promise<void> {
+  const before = pids(await swarm.running(swarm.node(0)))
+  await swarm.tolerateSlowStarts()
+  await Promise.all(swarm.daemons.map((daemon) => daemon.kill('SIGKILL')))
+  await swarm.start()
+  for (const daemon of swarm.daemons) await untilBothRespond(daemon)
+  for (const pid of before) t.notThrows(() => process.kill(pid, 0), 'the process must keep running')
+  t.deepEqual(pids(await swarm.untilRunning(swarm.node(0), 2)), before)
+}
 
 test.serial(
   'a replica that was restarted without a leader gets its neighbour’s traffic (long)',
@@ -94,7 +96,7 @@ test.serial(
 )
 
 test.serial(
-  'a killed process is restarted on its node, logs are kept, and leaving cleans up',
+  'unprivileged nodes serve a port, adopt and restart processes, keep logs and clean up',
   async (t) => {
     await using swarm = unprivilegedSwarm(2, 44)
     await swarm.start()
@@ -102,6 +104,11 @@ test.serial(
     const [first, second] = [swarm.node(0), swarm.node(1)]
     const secondId = await nodeIdOf(second)
     const tasks = await createWeb(swarm, 2, 8044)
+    t.is(new Set(tasks.map((task) => task.NodeID)).size, 2, 'each node must have one replica')
+    for (const daemon of swarm.daemons) await untilBothRespond(daemon)
+    await checkReports(t, first)
+    await checkAdoption(t, swarm)
+
     const victim = tasks.find((task) => task.NodeID === secondId)
     process.kill(victim?.Status.ContainerStatus?.PID ?? 0, 'SIGKILL')
     await until('a replacement on the same node', async () => {
@@ -113,10 +120,7 @@ test.serial(
       )
     })
     t.regex(await skeinOk(first, 'service', 'ps', 'web'), /Failed/)
-    await until(
-      'both replicas to respond',
-      async () => (await distinctResponses(first.host, 8044, 4)).size === 2,
-    )
+    await untilBothRespond(first)
 
     await skeinOk(
       first,
@@ -162,27 +166,4 @@ test.serial('without a leader, a restarted process responds on its new port (lon
   }
   // The replica can get traffic before its restart is committed.
   t.is((await swarm.untilRunning(first, 2)).length, 2)
-})
-
-test.serial('processes survive a daemon crash and the new daemon adopts them', async (t) => {
-  await using swarm = unprivilegedSwarm(1, 44)
-  await swarm.start()
-  await swarm.form(1)
-  const daemon = swarm.node(0)
-  const before = pids(await createWeb(swarm, 2, 8044))
-  await daemon.kill('SIGKILL')
-  await sleep(200)
-  for (const pid of before) t.notThrows(() => process.kill(pid, 0), 'the process must keep running')
-  await daemon.start()
-  t.deepEqual(pids(await swarm.untilRunning(daemon, 2)), before)
-  await until(
-    'both replicas to respond',
-    async () => (await distinctResponses(daemon.host, 8044, 4)).size === 2,
-  )
-  process.kill(before[0] ?? 0, 'SIGKILL')
-  await until('the killed process to be replaced', async () => {
-    const running = await swarm.running(daemon)
-    return running.length === 2 && !pids(running).includes(before[0] ?? 0)
-  })
-  t.regex(await fetchText(daemon.host, 8044), /^replica/)
 })
