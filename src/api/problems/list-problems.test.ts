@@ -51,10 +51,10 @@ async function start(nodeCount = 1) {
       .map(({ Kind }) => Kind)
       .join()
   /** Lets time pass, and returns every list of kinds that appeared. */
-  const watch = async (durationMs: number): Promise<string[]> => {
+  const watch = async (durationMs: number, stepMs?: number): Promise<string[]> => {
     const seen = new Set([kinds()])
     swarm.afterEachStep.push(() => seen.add(kinds()))
-    await swarm.settle(durationMs)
+    await swarm.settle(durationMs, stepMs)
     swarm.afterEachStep.pop()
     return [...seen]
   }
@@ -271,11 +271,11 @@ for (const FailureAction of ['pause', 'rollback'] as const) {
     )
     swarm.updateService(id, (spec) => withImage(spec, 'bad:1'))
     await swarm.settle(500)
-    for (const seen of await watch(40_000)) t.regex(seen, /rollout-failed/)
+    for (const seen of await watch(40_000, 100)) t.regex(seen, /rollout-failed/)
     t.is(kinds(), FailureAction === 'pause' ? 'rollout-failed,crash-loop' : 'rollout-failed')
     t.is(statusReport(sources).Services, `${FailureAction === 'pause' ? 0 : 1}/1 converged`)
     swarm.updateService(id, (spec) => withImage(spec, 'web:1'))
-    await swarm.settle(40_000)
+    await swarm.settle(40_000, 100)
     t.is(kinds(), '')
   })
 }
