@@ -525,9 +525,10 @@ test('every folder with integration tests also has tests that `npm test` runs', 
   t.deepEqual(folders(true).difference(folders(false)), new Set())
 })
 
-test('the test files of a folder share a process, unless ava cannot combine them', (t) => {
+test('the test files of related folders share a process, unless ava cannot combine them', (t) => {
   const path = 'src/api/nodes/list.test.ts'
   t.is(groupName(path, "test('a', async () => {\n  await list()\n})"), 'api')
+  t.is(groupName('src/http/router.test.ts', ''), 'api')
   t.is(groupName(path, 'const host = await probe()'), 'api/nodes/list')
   t.is(groupName(path, 'test.beforeEach(reset)'), 'api/nodes/list')
 })

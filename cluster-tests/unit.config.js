@@ -1,5 +1,5 @@
 // The unit tests that `npm test` runs: every file that is not named `*.integration.test.ts`. The
-// files of a subsystem share a process, in which their tests run one at a time.
+// files of a group share a process, in which their tests run one at a time.
 import { globSync } from 'node:fs'
 import all from '../ava.config.js'
 import { writeGroups } from './runner/test-groups.ts'

@@ -1,6 +1,6 @@
 /**
- * Combines unit test files into one generated file per subsystem. ava starts a process for each
- * file, and for a light file, starting it and loading its modules costs far more than its tests.
+ * Combines unit test files into a few generated files. ava starts a process for each file, and for
+ * a light file, starting it and loading its modules costs far more than its tests.
  */
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
@@ -13,10 +13,25 @@ const NEEDS_OWN_PROCESS = /^(?:(?:export )?(?:const|let) .*= \(?)?await |\.(?:be
 
 const ONE_AT_A_TIME = join(import.meta.dirname, 'one-at-a-time.ts')
 
+/**
+ * The folders and top-level files that join each group. They load mostly the same modules.
+ * A folder that is not listed is a group of its own.
+ */
+const COMPANIONS: Readonly<Record<string, readonly string[]>> = {
+  api: ['http', 'policy', 'monitoring', 'cluster-tests'],
+  cli: ['client', 'compose', 'stack', 'setup'],
+  cluster: ['raft', 'store', 'mesh', 'identity'],
+  image: ['trust', 'node'],
+  runtime: ['agent', 'containers', 'logs', 'network', 'volumes', 'host'],
+  base: ['formats', 'scripts', 'examples', 'bench', 'docs'],
+}
+
 /** Returns the group of a file. ava shows this name before the title of each test. */
 export function groupName(path: string, source: string): string {
-  const name = path.replace(/^src\/(?:features\/)?/, '').replace(/\.test\.ts$/, '')
-  return NEEDS_OWN_PROCESS.test(source) ? name : name.replace(/\/.*/, '')
+  const name = path.replace(/^src\//, '').replace(/\.test\.ts$/, '')
+  if (NEEDS_OWN_PROCESS.test(source)) return name
+  const folder = name.replace(/\/.*/, '')
+  return Object.keys(COMPANIONS).find((group) => COMPANIONS[group]?.includes(folder)) ?? folder
 }
 
 /**
