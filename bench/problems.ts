@@ -11,7 +11,6 @@ import {
   FIXTURE_TIME,
   clusterDraft,
   nodeDraft,
-  raiseFormat,
   serviceDraft,
   serviceSpec,
   taskDraft,
@@ -32,7 +31,6 @@ const SIZES = [
 function buildStore({ nodes, services }: (typeof SIZES)[number]): Store {
   const store = new Store()
   writeTo(store, { type: 'create', table: 'cluster', object: clusterDraft() })
-  raiseFormat(store)
   for (let number = 0; number < nodes; number += 1) {
     const spec = { Role: number < 3 ? 'manager' : 'worker', Availability: 'active' } as const
     writeTo(store, { type: 'create', table: 'nodes', object: nodeDraft(`n${number}`, { spec }) })

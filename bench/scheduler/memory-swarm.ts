@@ -11,7 +11,7 @@ import { systemRandom } from '../../src/base/random.ts'
 import { createService, removeService } from '../../src/control/commands/commands.ts'
 import { ControlPlane } from '../../src/control/control-plane.ts'
 import { encodeTransaction } from '../../src/store/codec.ts'
-import { LATEST_FORMAT, formatOf } from '../../src/store/format.ts'
+import { formatOf } from '../../src/store/format.ts'
 import type { ServiceSpec } from '../../src/store/specs/spec.ts'
 import { StoreStateMachine } from '../../src/store/state-machine.ts'
 import { clusterDraft } from '../../src/store/testing/fixtures.ts'
@@ -40,7 +40,7 @@ export class MemorySwarm implements Proposer {
   /** Returns an idle swarm in the latest format, with `nodes` ready nodes. */
   static async start(nodes: number): Promise<MemorySwarm> {
     const swarm = new MemorySwarm()
-    const cluster = clusterDraft({ format: LATEST_FORMAT, addressPools: [ADDRESS_POOL] })
+    const cluster = clusterDraft({ addressPools: [ADDRESS_POOL] })
     await swarm.propose([{ type: 'create', table: 'cluster', object: cluster }])
     for (let number = 0; number < nodes; number += 1) {
       await swarm.propose([{ type: 'create', table: 'nodes', object: simulatedNode(number) }])

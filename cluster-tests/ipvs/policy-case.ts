@@ -9,7 +9,7 @@ import { Overlay } from '../../src/network/plane/testing/overlay.ts'
 import { PolicyReconciler } from '../../src/network/policy/policy-reconciler.ts'
 import { desiredServers } from '../../src/network/testing/full-derivation.ts'
 import { POLICY_ID } from '../../src/store/tables/policy.ts'
-import { FIXTURE_TIME, raiseFormat } from '../../src/store/testing/fixtures.ts'
+import { FIXTURE_TIME } from '../../src/store/testing/fixtures.ts'
 import { freshNamespace, shInNamespace, type Case, type CaseContext } from './case.ts'
 import { openMarks } from './marks.ts'
 
@@ -43,7 +43,6 @@ async function checkRules({ native }: CaseContext): Promise<void> {
   await using cleanup = new AsyncDisposableStack()
   const [near, far] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
   const { store } = overlay
-  raiseFormat(store)
   overlay.network('front', '10.96.0.0/24')
   overlay.service('db', { front: VIP }, [PORT])
   const policy = { id: POLICY_ID, spec: { admission: {}, network: RULES } }

@@ -4,6 +4,7 @@ import { SwarmError } from '../base/errors.ts'
 import { silentLogger } from '../base/log.ts'
 import { seededRandom } from '../base/random.ts'
 import { ManualClock } from '../control/testing/manual-clock.ts'
+import { LATEST_FORMAT } from '../store/format.ts'
 import { featuresAt } from '../store/features.ts'
 import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import { initialRestarts, successorTaskId } from '../store/specs/restart-policy.ts'
@@ -215,12 +216,14 @@ test('with a restart window, only restarts inside the window count as attempts',
       }
       last = successorRecord(
         { ...ended, record },
-        { clock: systemClock, seenIndex: 5, features: featuresAt(2) },
+        { clock: systemClock, seenIndex: 5, features: featuresAt(LATEST_FORMAT) },
       ).task
     }
     return seconds.length
   }
-  const first = buildTask(policy, { restarts: initialRestarts(policy, featuresAt(2)) ?? [] })
+  const first = buildTask(policy, {
+    restarts: initialRestarts(policy, featuresAt(LATEST_FORMAT)) ?? [],
+  })
   t.is(countRestarts(first, 10, 20, 30, 40), 2)
   t.is(countRestarts(first, 10, 50, 90, 130, 170, 180), 5)
   t.is(countRestarts(first, 100, 110, 5, 6), 4, 'a clock that was set back costs no attempts')
@@ -232,7 +235,11 @@ function buildSuccessorRecord(fields: Partial<Task>, ranMs: number | undefined):
   const task = buildTask({ Delay: 0 }, fields)
   const record: TaskRecord = { task, origin: 'store', seenIndex: 1, status: status('failed') }
   const ended = { record, task, status: status('failed'), ranMs }
-  return successorRecord(ended, { clock: systemClock, seenIndex: 5, features: featuresAt(2) })
+  return successorRecord(ended, {
+    clock: systemClock,
+    seenIndex: 5,
+    features: featuresAt(LATEST_FORMAT),
+  })
 }
 
 test('a successor inherits slot, node, spec and address, and counts the attempt', (t) => {
@@ -271,7 +278,7 @@ test('one rejected restart in a batch does not affect the others', async (t) => 
     const next = successorRecord(ended, {
       clock: systemClock,
       seenIndex: 1,
-      features: featuresAt(2),
+      features: featuresAt(LATEST_FORMAT),
     })
     records.set(next.task.id, next)
   }

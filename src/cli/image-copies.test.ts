@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import test from 'ava'
 import type { ApiFixture } from '../api/testing/fixture.ts'
 import { imageCopyId, type ImageCopy } from '../store/tables/image-copies.ts'
-import { nodeDraft, raiseFormat, writeTo } from '../store/testing/fixtures.ts'
+import { nodeDraft, writeTo } from '../store/testing/fixtures.ts'
 import { SKEIN, manager, skein } from './testing/skein.ts'
 
 const IMAGE = `web:1@sha256:${'a'.repeat(64)}`
@@ -13,7 +13,6 @@ const IMAGE = `web:1@sha256:${'a'.repeat(64)}`
 async function fourNodeSwarm(): Promise<ApiFixture> {
   const fixture = await manager()
   const { store } = fixture.swarm
-  raiseFormat(store)
   const down = { status: { state: 'down', message: '' } } as const
   const nodes = [nodeDraft('n2'), nodeDraft('n3', down), nodeDraft('n4')]
   writeTo(store, ...nodes.map((object) => ({ type: 'create', table: 'nodes', object }) as const))
@@ -24,7 +23,6 @@ test('image ls counts the copies of an image, and info warns when there is only 
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const { store } = fixture.swarm
-  raiseFormat(store)
   const copies = async (): Promise<string> =>
     (await skein(fixture, 'image', 'ls', '--format', 'json')).out.match(/"Copies":"\d"/)?.[0] ?? ''
   const warnings = async (): Promise<string> => (await skein(fixture, 'info')).err

@@ -392,7 +392,7 @@ test('a worker may write only the records of its own volumes, within limits', (t
   const remove = (nodeId: string): Action => {
     return { type: 'remove', table: 'volumes', id: storedVolumeId(nodeId, 'db') }
   }
-  const cluster = clusterDraft({ format: LATEST_FORMAT })
+  const cluster = clusterDraft()
   writeTo(store, { type: 'create', table: 'cluster', object: cluster })
   writeTo(store, write('own', 'db'), write('boss', 'db'))
   let version = firstVersion('v'.repeat(25))
@@ -426,7 +426,7 @@ test('worker reports are size-limited once all nodes support the limits', (t) =>
     ]
   }
   t.notThrows(() => authorize(store, 'own', reports(long)))
-  writeTo(store, { type: 'create', table: 'cluster', object: clusterDraft({ format: 2 }) })
+  writeTo(store, { type: 'create', table: 'cluster', object: clusterDraft() })
   t.notThrows(() => authorize(store, 'own', reports(truncated)))
   const busy = { ...STATUS, ports }
   t.notThrows(() =>

@@ -6,7 +6,7 @@ import type { Mesh } from '../mesh/interfaces.ts'
 import { SimulatedClock } from '../raft/runtime/in-memory/simulated-clock.ts'
 import { decodeTransaction, encodeTransaction, readFormatByte } from '../store/codec.ts'
 import { fields, identifier } from '../store/transactions/shape.ts'
-import { LATEST_FORMAT } from '../store/format.ts'
+import { FIRST_FORMAT, LATEST_FORMAT } from '../store/format.ts'
 import { POLICY_ID } from '../store/tables/policy.ts'
 import { Store } from '../store/store.ts'
 import type { StoredObject, TableDefinition } from '../store/table-definition.ts'
@@ -100,7 +100,9 @@ function hangUntilAborted(signal: AbortSignal | undefined): Promise<never> {
 
 test('a proposal that needs a newer format is rejected, naming the blocking nodes', async (t) => {
   const node = new TestNode('a')
-  await node.proposer.propose([{ type: 'create', table: 'cluster', object: clusterDraft() }])
+  await node.proposer.propose([
+    { type: 'create', table: 'cluster', object: clusterDraft({ format: FIRST_FORMAT }) },
+  ])
   const lamp = { type: 'create', table: 'lamps', object: { id: 'lamp' } } as unknown as Action
   await t.throwsAsync(node.proposer.propose([lamp]), {
     code: 'FAILED_PRECONDITION',
@@ -121,7 +123,9 @@ test('a proposal that needs a newer format is rejected, naming the blocking node
 test('the origin is recorded once the format allows it, and must name the sending node', async (t) => {
   const node = new TestNode('a')
   const origin = { user: 'ann', nodeId: 'm', command: 'node update' }
-  await node.proposer.propose([{ type: 'create', table: 'cluster', object: clusterDraft() }])
+  await node.proposer.propose([
+    { type: 'create', table: 'cluster', object: clusterDraft({ format: FIRST_FORMAT }) },
+  ])
   const spec = { Role: 'manager', Availability: 'active' } as const
   const manager: Action = { type: 'create', table: 'nodes', object: nodeDraft('m', { spec }) }
   await node.proposer.propose([manager], { origin })
@@ -286,7 +290,9 @@ test('a forwarded proposal is checked by the leader before it enters the log', a
 
 test('a worker that floods the leader is rate-limited without affecting other workers', async (t) => {
   const node = new TestNode('a')
-  await node.proposer.propose([{ type: 'create', table: 'cluster', object: clusterDraft() }])
+  await node.proposer.propose([
+    { type: 'create', table: 'cluster', object: clusterDraft({ format: FIRST_FORMAT }) },
+  ])
   for (const id of ['busy', 'calm']) await node.proposer.propose([createNode(id)])
   const { description, addresses, advertiseHost } = nodeDraft('busy')
   const engineLabels = { text: 'x'.repeat(60_000) }
@@ -318,7 +324,9 @@ test('a worker that floods the leader is rate-limited without affecting other wo
 
 test('a worker may report policy violations only for itself, and only at a low rate', async (t) => {
   const node = new TestNode('a')
-  await node.proposer.propose([{ type: 'create', table: 'cluster', object: clusterDraft() }])
+  await node.proposer.propose([
+    { type: 'create', table: 'cluster', object: clusterDraft({ format: FIRST_FORMAT }) },
+  ])
   await node.proposer.propose([createNode('w'), createNode('x')])
   await node.proposer.propose([raiseFormat('cluster')])
   let requests = 0

@@ -51,7 +51,7 @@ class Swarm {
   readonly #planner: Planner
 
   constructor(limits = LIMITS) {
-    const cluster = clusterDraft({ format: LATEST_FORMAT, subnetSize: 22 })
+    const cluster = clusterDraft({ subnetSize: 22 })
     const nodes = Array.from({ length: 10 }, (_, number) => nodeDraft(`n${number}`))
     this.#apply([
       { type: 'create', table: 'cluster', object: cluster },

@@ -13,6 +13,7 @@ import { systemClock, type Clock } from '../base/clock.ts'
 import type { Duplex } from '../mesh/interfaces.ts'
 import { FrameReader } from '../mesh/streams/frames.ts'
 import { rejectionOf } from '../mesh/testing/swarm.ts'
+import { requiredFormat } from '../store/features.ts'
 import { STACK_LABEL } from '../store/specs/spec.ts'
 import { FIXTURE_TIME, serviceDraft, serviceSpec, taskDraft } from '../store/testing/fixtures.ts'
 import { LogMerge } from './log-merge.ts'
@@ -243,8 +244,8 @@ function linesAt(...seconds: readonly number[]) {
   return seconds.map((second) => logLine(String(second), second))
 }
 
-async function startWithClock(t: ExecutionContext, second: number) {
-  const cluster = await startCluster(t)
+async function startWithClock(t: ExecutionContext, second: number, format?: number) {
+  const cluster = await startCluster(t, format)
   const { clock, advance } = scriptedClock(second)
   const { logs: agent, mesh, nodeId } = cluster.manager
   const reader = new SwarmLogReader({ store: cluster.store, agent, mesh, clock }, { nodeId })
@@ -302,9 +303,10 @@ test('a follower stops waiting for an older node, which never marks its backlog'
 
 for (const isOld of [false, true]) {
   const node = isOld ? 'a node that ignores it' : 'a current node'
+  const format = isOld ? requiredFormat('logRanges') - 1 : undefined
 
   test(`the tail is counted back from a past end time on ${node}`, async (t) => {
-    const cluster = await startWithClock(t, 50)
+    const cluster = await startWithClock(t, 50, format)
     cluster.worker.logs.isOld = isOld
     addTask(cluster, 'remote', cluster.worker, ...linesAt(1, 2, 3, 4, 5, 6, 7, 8))
     const read = async (options: Partial<LogOptions>): Promise<string> => {
@@ -320,7 +322,7 @@ for (const isOld of [false, true]) {
   })
 
   test(`following ends at a future end time on ${node}`, async (t) => {
-    const cluster = await startWithClock(t, 2)
+    const cluster = await startWithClock(t, 2, format)
     const { manager, worker } = cluster
     worker.logs.isOld = isOld
     addTask(cluster, 'remote', worker, ...linesAt(1))

@@ -4,7 +4,7 @@ import test from 'ava'
 import { packageVersion } from '../host/program-files.ts'
 import { decodeTransaction, encodeTransaction } from './codec.ts'
 import { featuresAt } from './features.ts'
-import { LATEST_FORMAT, formatOf, releaseOf } from './format.ts'
+import { FIRST_FORMAT, LATEST_FORMAT, formatOf, releaseOf } from './format.ts'
 import { pack } from './message-pack.ts'
 import { fields, text } from './transactions/shape.ts'
 import { StoreStateMachine } from './state-machine.ts'
@@ -122,7 +122,11 @@ for (const format of [1, 2, 3, 4]) {
   })
 }
 
-const CLUSTER: Action = { type: 'create', table: 'cluster', object: clusterDraft() }
+const CLUSTER: Action = {
+  type: 'create',
+  table: 'cluster',
+  object: clusterDraft({ format: FIRST_FORMAT }),
+}
 
 function raiseFormatAction(format: number, release = releaseOf(format)): Action {
   return { type: 'raiseFormat', cluster: 'cluster', format, release }
@@ -185,7 +189,12 @@ test('updating the cluster object does not lower the format', (t) => {
   const replica = new Replica()
   replica.apply([CLUSTER])
   replica.feed(encodeTransaction(transactionOf('raise', [raiseFormatAction(2)]), { format: 2 }))
-  const update: Action = { type: 'update', table: 'cluster', object: clusterDraft(), version: 2 }
+  const update: Action = {
+    type: 'update',
+    table: 'cluster',
+    object: clusterDraft({ format: FIRST_FORMAT }),
+    version: 2,
+  }
   t.true(replica.apply([update]).ok)
   t.is(formatOf(replica.store), 2)
 })

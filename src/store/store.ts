@@ -11,7 +11,7 @@ import { isSwarmError, type SwarmError } from '../base/errors.ts'
 import { performAction } from './transactions/actions.ts'
 import type { AuditEvent } from './audit/audit-event.ts'
 import { recordAuditEvent } from './audit/audit.ts'
-import { FIRST_FORMAT } from './format.ts'
+import { formatOf } from './format.ts'
 import { OBJECTS_PER_TURN, byId } from './id-order.ts'
 import { Staging, type EntryStamp } from './transactions/staging.ts'
 import { Table } from './table.ts'
@@ -138,7 +138,7 @@ export class Store implements StoreView {
   applyTransaction(
     transaction: Transaction,
     index: number,
-    format: number = FIRST_FORMAT,
+    format: number = formatOf(this),
   ): TransactionResult {
     const recorded = this.#requests.get(transaction.requestId)
     if (recorded !== undefined) {

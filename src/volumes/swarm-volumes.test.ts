@@ -10,6 +10,7 @@ import { SwarmError } from '../base/errors.ts'
 import { silentLogger } from '../base/log.ts'
 import { systemRandom } from '../base/random.ts'
 import { testPlan } from '../runtime/testing/test-plans.ts'
+import { LATEST_FORMAT } from '../store/format.ts'
 import { requiredFormat } from '../store/features.ts'
 import { Store } from '../store/store.ts'
 import type { StoredVolume } from '../store/tables/volumes.ts'
@@ -40,7 +41,7 @@ class TestNode {
   proposals = 0
   #reporter: VolumeReporter | undefined
 
-  static async start(t: ExecutionContext, format = FORMAT): Promise<TestNode> {
+  static async start(t: ExecutionContext, format: number = LATEST_FORMAT): Promise<TestNode> {
     const node = new TestNode()
     writeTo(node.store, { type: 'create', table: 'cluster', object: clusterDraft({ format }) })
     await node.restart()
@@ -162,7 +163,7 @@ test('nothing is stored before the switch, which migrates the swarm’s volumes'
   writeTo(node.store, {
     type: 'update',
     table: 'cluster',
-    object: clusterDraft({ format: FORMAT }),
+    object: clusterDraft(),
     version,
   })
   await until(() => node.row() !== undefined)

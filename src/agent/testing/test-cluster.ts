@@ -11,6 +11,7 @@ import type { TaskSpec } from '../../store/specs/spec.ts'
 import { Store } from '../../store/store.ts'
 import {
   FIXTURE_TIME,
+  clusterDraft,
   nodeDraft,
   serviceDraft,
   serviceSpec,
@@ -45,9 +46,10 @@ export class TestCluster implements Proposer {
     return Promise.reject(new SwarmError(result.code, result.message))
   }
 
-  /** Creates node `id` with a subnet, and the service that the tasks belong to. */
+  /** Creates the swarm, node `id` with a subnet, and the service that the tasks belong to. */
   async bootstrap(id: string, subnet: string): Promise<void> {
     await this.propose([
+      { type: 'create', table: 'cluster', object: clusterDraft() },
       { type: 'create', table: 'nodes', object: nodeDraft(id, { subnet }) },
       { type: 'create', table: 'services', object: serviceDraft('service', serviceSpec('web')) },
     ])

@@ -11,6 +11,7 @@ import { parseJoinToken, type JoinRole } from '../../identity/join-token.ts'
 import { nodeKey } from '../../identity/node-key.ts'
 import { ONE_TIME_TOKENS_MAX } from '../../identity/one-time-secrets.ts'
 import type { JoinAuthority, JoiningNode } from '../../mesh/join/join-server.ts'
+import { FIRST_FORMAT, LATEST_FORMAT } from '../../store/format.ts'
 import { Store } from '../../store/store.ts'
 import { clusterDraft, FIXTURE_TIME, nodeDraft } from '../../store/testing/fixtures.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
@@ -50,7 +51,7 @@ class TestCluster implements Proposer {
     this.authority = joinAuthority({ store: this.store, keys, proposer: this }, 'boss')
   }
 
-  static async create(teardown: Teardown): Promise<TestCluster> {
+  static async create(teardown: Teardown, format: number = LATEST_FORMAT): Promise<TestCluster> {
     const path = await temporaryDirectory(teardown)
     const keys = await ClusterKeys.open(path, { random: systemRandom, self: MANAGER })
     const { rootPublicKey, sealedSecrets, certificate } = await keys.create(MANAGER.peerId)
@@ -58,7 +59,11 @@ class TestCluster implements Proposer {
     const { peerId } = MANAGER
     const boss = { spec: { Role: 'manager', Availability: 'active' }, peerId, certificate } as const
     cluster.apply([
-      { type: 'create', table: 'cluster', object: clusterDraft({ rootPublicKey, sealedSecrets }) },
+      {
+        type: 'create',
+        table: 'cluster',
+        object: clusterDraft({ rootPublicKey, sealedSecrets, format }),
+      },
       { type: 'create', table: 'nodes', object: nodeDraft('boss', boss) },
     ])
     return cluster
@@ -101,7 +106,13 @@ function newNode(
 ): JoiningNode {
   const { nodeId, peerId } = nodeKey(systemRandom.bytes(32))
   const { description, advertiseHost } = nodeDraft(nodeId)
-  const details = { addresses, advertiseHost, availability: 'active', description }
+  const details = {
+    addresses,
+    advertiseHost,
+    availability: 'active',
+    description,
+    format: LATEST_FORMAT,
+  }
   return {
     nodeId,
     peerId,
@@ -181,8 +192,19 @@ test('rotation changes one role’s token, keeps the root, and revokes its one-t
   t.is(store.list('nodes').length, 2)
 })
 
-test('managers receive the data key, but workers do not', async (t) => {
+test('the log gives the data key to a new manager, but not to a worker', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
+  const [worker, manager] = [newNode('worker'), newNode('manager')]
+  t.is((await cluster.admit(worker)).dataKey, undefined)
+  t.is((await cluster.admit(manager)).dataKey, undefined)
+  t.deepEqual(
+    cluster.store.list('managerKeys').map(({ id }) => id),
+    [manager.nodeId],
+  )
+})
+
+test('in format 1, the reply gives the data key to a manager, but not to a worker', async (t) => {
+  const cluster = await TestCluster.create(t.teardown, FIRST_FORMAT)
   const worker = await cluster.admit(newNode('worker'))
   t.is(worker.dataKey, undefined)
   t.is(worker.members.length, 2)

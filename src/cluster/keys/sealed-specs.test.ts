@@ -13,7 +13,7 @@ import { ManualClock } from '../../control/testing/manual-clock.ts'
 import { nodeKey, type NodeKey } from '../../identity/node-key.ts'
 import { dataKeyFingerprint, unsealClusterSecrets } from '../../identity/sealing.ts'
 import { encodeTransaction } from '../../store/codec.ts'
-import { FIRST_FORMAT, formatOf } from '../../store/format.ts'
+import { LATEST_FORMAT, FIRST_FORMAT, formatOf } from '../../store/format.ts'
 import { CREDENTIALS, type MountSpec, type ServiceSpec } from '../../store/specs/spec.ts'
 import { StoreStateMachine } from '../../store/state-machine.ts'
 import {
@@ -57,7 +57,7 @@ class TestCluster {
   }
 
   /** Creates a swarm of `format` with the managers a and b and the workers c and d. */
-  static async create(t: ExecutionContext, format: number): Promise<TestCluster> {
+  static async create(t: ExecutionContext, format: number = LATEST_FORMAT): Promise<TestCluster> {
     const directory = await mkdtemp(join(tmpdir(), 'skein-environments-'))
     t.teardown(() => rm(directory, { recursive: true }))
     const swarm = new TestCluster(directory)
@@ -67,7 +67,11 @@ class TestCluster {
     const isNew = format > FIRST_FORMAT
     const cluster = { rootPublicKey, sealedSecrets, ...(isNew ? { clearUntil: 0 } : {}) }
     swarm.apply([
-      { type: 'create', table: 'cluster', object: clusterDraft(cluster) },
+      {
+        type: 'create',
+        table: 'cluster',
+        object: clusterDraft({ ...cluster, format: FIRST_FORMAT }),
+      },
       { type: 'create', table: 'nodes', object: swarm.record('a', 'manager', { certificate }) },
       ...(isNew ? [createManagerKey('a', dataKey), raiseFormat('cluster')] : []),
     ])
@@ -212,7 +216,7 @@ const envOf = (swarm: TestCluster, node = 'a') =>
   swarm.view(node).get('services', 'web')?.spec.TaskTemplate.ContainerSpec.Env
 
 test('environments are encrypted at rest and readable by managers and the task’s node', async (t) => {
-  const swarm = await TestCluster.create(t, 2)
+  const swarm = await TestCluster.create(t)
   swarm.write(createWeb(ENV))
   swarm.write(createTask(swarm, 'one', 'c'))
   t.false(await swarm.isInSnapshot(PASSWORD))
@@ -233,7 +237,7 @@ test('environments are encrypted at rest and readable by managers and the task�
 })
 
 test('an unchanged environment keeps its ciphertext, even when a change is reverted', async (t) => {
-  const swarm = await TestCluster.create(t, 2)
+  const swarm = await TestCluster.create(t)
   const ciphertext = () =>
     swarm.store.get('services', 'web')?.spec.TaskTemplate.ContainerSpec.SealedEnv
   swarm.write(createWeb(ENV))
@@ -254,7 +258,7 @@ test('an unchanged environment keeps its ciphertext, even when a change is rever
 })
 
 test('a ciphertext that a client sends is discarded', async (t) => {
-  const swarm = await TestCluster.create(t, 2)
+  const swarm = await TestCluster.create(t)
   const { TaskTemplate, ...spec } = withEnv(undefined)
   const ContainerSpec = { ...TaskTemplate.ContainerSpec, SealedEnv: 'mine' }
   const object = serviceDraft('web', { ...spec, TaskTemplate: { ContainerSpec } })
@@ -292,7 +296,7 @@ test('clear text from format 1 is sealed without replacing any task', async (t) 
 })
 
 test('a demoted manager cannot read later data, and the other managers can read everything', async (t) => {
-  const swarm = await TestCluster.create(t, 2)
+  const swarm = await TestCluster.create(t)
   swarm.write({
     type: 'create',
     table: 'services',
@@ -323,7 +327,7 @@ test('a demoted manager cannot read later data, and the other managers can read 
 })
 
 test('registry credentials are sealed like the environment, but separately', async (t) => {
-  const swarm = await TestCluster.create(t, 2)
+  const swarm = await TestCluster.create(t)
   swarm.write({
     type: 'create',
     table: 'services',
@@ -398,7 +402,7 @@ test('volume options from format 1 are sealed along with the environment', async
 })
 
 test('volume options are sealed, and users and the task’s node can read them', async (t) => {
-  const swarm = await TestCluster.create(t, 2)
+  const swarm = await TestCluster.create(t)
   const Mounts = [mount('/a'), mount('/b', {}), mount('/c', CIFS)]
   const TaskTemplate = { ContainerSpec: { Image: 'web:1', Mounts } }
   const web = serviceDraft('web', serviceSpec('web', 1, { TaskTemplate }))
@@ -417,7 +421,7 @@ test('volume options are sealed, and users and the task’s node can read them',
 })
 
 test('a secret is sealed, and its key is given to the nodes of tasks that reference it', async (t) => {
-  const swarm = await TestCluster.create(t, 2)
+  const swarm = await TestCluster.create(t)
   const content = Buffer.concat([Buffer.from(PASSWORD), Uint8Array.of(0, 255, 10)])
   const object = { id: 'db', spec: { Name: 'db' }, keyId: '', box: new Uint8Array() }
   t.throws(() => swarm.apply([{ type: 'create', table: 'secrets', object }]), { message: /keyId/ })
@@ -472,7 +476,7 @@ test('a secret is sealed, and its key is given to the nodes of tasks that refere
 })
 
 test('a successor can read the registry credentials while it awaits its handover', async (t) => {
-  const swarm = await TestCluster.create(t, 2)
+  const swarm = await TestCluster.create(t)
   const service = serviceDraft('web', specWithCredentials(ANN_CREDENTIALS))
   swarm.write({ type: 'create', table: 'services', object: service })
   const { TaskTemplate: spec } = swarm.store.get('services', 'web')?.spec ?? fail()
@@ -502,7 +506,7 @@ test('format 1 does not store registry credentials', async (t) => {
 })
 
 test('a promoted manager cannot erase an environment that it cannot read yet', async (t) => {
-  const swarm = await TestCluster.create(t, 2)
+  const swarm = await TestCluster.create(t)
   swarm.write(createWeb(ENV))
   setRole(swarm, 'c', 'manager')
   const scale = (): readonly Action[] => {
@@ -541,7 +545,7 @@ async function startResealing(t: ExecutionContext, swarm: TestCluster) {
 }
 
 test('the leader looks for unused keys only after a key may have lost its last use', async (t) => {
-  const swarm = await TestCluster.create(t, 2)
+  const swarm = await TestCluster.create(t)
   const { clock, listed } = await startResealing(t, swarm)
   const keysAfter = async (action: Action): Promise<number> => {
     swarm.write(action)
@@ -557,7 +561,7 @@ test('the leader looks for unused keys only after a key may have lost its last u
 })
 
 test("only managers can read a webhook's URL, also after the data key has changed", async (t) => {
-  const swarm = await TestCluster.create(t, 3)
+  const swarm = await TestCluster.create(t)
   const url = 'https://hooks.example/token-of-the-webhook'
   swarm.write(...createWebhook({ id: 'ops', spec: { Name: 'ops', Type: 'json', ForMs: 1 }, url }))
   const urlOn = (id: string): string => webhookUrl(swarm.view(id).list('webhooks')[0] ?? fail())

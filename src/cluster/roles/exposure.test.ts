@@ -2,7 +2,7 @@
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { requiredFormat } from '../../store/features.ts'
-import { releaseOf } from '../../store/format.ts'
+import { LATEST_FORMAT, releaseOf } from '../../store/format.ts'
 import { Store } from '../../store/store.ts'
 import type { Secret } from '../../store/tables/secrets.ts'
 import * as fixtures from '../../store/testing/fixtures.ts'
@@ -14,7 +14,7 @@ const FORMAT = requiredFormat('exposures')
 const BOX = new Uint8Array(1)
 
 /** The workers `a` and `b`, the service `web` with a variable, and the secrets `db` and `other`. */
-function startSwarm(t: ExecutionContext, initialFormat = FORMAT) {
+function startSwarm(t: ExecutionContext, initialFormat: number = LATEST_FORMAT) {
   const store = new Store()
   let format = initialFormat
   const write = (...actions: readonly Action[]): void => {
@@ -55,7 +55,7 @@ function startSwarm(t: ExecutionContext, initialFormat = FORMAT) {
       swarm.addSecret('db2', 'db', { rotation: { name: 'db', version: 2 } })
     },
     upgrade(): void {
-      format = FORMAT
+      format = LATEST_FORMAT
       const cluster = store.cluster()?.id ?? ''
       write({ type: 'raiseFormat', cluster, format, release: releaseOf(format) })
     },

@@ -7,7 +7,6 @@ import { seededRandom } from '../../base/random.ts'
 import { TEST_SEED } from '../../base/testing/seed.ts'
 import type { Index, MemberProgress } from '../../raft/index.ts'
 import { withRole } from '../../store/demotion.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import { Store } from '../../store/store.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { clusterDraft, nodeDraft, writeTo } from '../../store/testing/fixtures.ts'
@@ -34,7 +33,7 @@ class World {
     writeTo(this.store, {
       type: 'create',
       table: 'cluster',
-      object: clusterDraft({ format: LATEST_FORMAT }),
+      object: clusterDraft(),
     })
     this.setTarget(count)
     for (const id of managers + workers) {

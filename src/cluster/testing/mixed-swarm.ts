@@ -132,7 +132,7 @@ export class MixedSwarm {
     const actions = swarm.nodes.map(({ id }, index) =>
       create.node(nodeDraft(id, index < voters ? swarm.#asManager(id, 0) : {})),
     )
-    const object = clusterDraft({ rootPublicKey: swarm.#root.publicKey })
+    const object = clusterDraft({ format: FIRST_FORMAT, rootPublicKey: swarm.#root.publicKey })
     await swarm.write({ type: 'create', table: 'cluster', object }, ...actions)
     return swarm
   }

@@ -1,6 +1,5 @@
 /** Tests what a rollout suspends, and for how long. */
 import test from 'ava'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import type { ReleaseRollout } from '../../store/tables/release-rollout.ts'
 import { clusterDraft, nodeDraft, rolloutDraft, writeTo } from '../../store/testing/fixtures.ts'
 import { Replica, create } from '../../store/testing/replica.ts'
@@ -16,7 +15,7 @@ function storeWith(fields: Partial<ReleaseRollout>, versions = ['0.3.0', '0.4.0'
   const { description } = nodeDraft('')
   writeTo(
     store,
-    { type: 'create', table: 'cluster', object: clusterDraft({ format: LATEST_FORMAT }) },
+    { type: 'create', table: 'cluster', object: clusterDraft() },
     { type: 'create', table: 'releaseRollouts', object: rolloutDraft(fields) },
     ...versions.map((engineVersion, position) =>
       create.node(nodeDraft(`n${position}`, { description: { ...description, engineVersion } })),

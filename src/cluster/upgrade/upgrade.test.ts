@@ -1,6 +1,6 @@
 /** Tests `swarm upgrade` between managers of different releases. */
 import test from 'ava'
-import { LATEST_FORMAT } from '../../store/format.ts'
+import { FIRST_FORMAT, LATEST_FORMAT } from '../../store/format.ts'
 import { clusterDraft, nodeDraft } from '../../store/testing/fixtures.ts'
 import { Replica, create } from '../../store/testing/replica.ts'
 import { serveUpgrades, upgradeSwarm } from './upgrade.ts'
@@ -10,7 +10,7 @@ function storeWithManager(): Replica['store'] {
   const replica = new Replica()
   const manager = nodeDraft('n1', { spec: { Role: 'manager', Availability: 'active' } })
   replica.apply([
-    { type: 'create', table: 'cluster', object: clusterDraft() },
+    { type: 'create', table: 'cluster', object: clusterDraft({ format: FIRST_FORMAT }) },
     create.node(manager),
   ])
   return replica.store

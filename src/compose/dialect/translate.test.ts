@@ -4,6 +4,7 @@ import { basename } from 'node:path'
 import test from 'ava'
 import { defined } from '../../base/assert.ts'
 import { taskTraits } from '../../policy/admission/task-traits.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
 import { featuresAt } from '../../store/features.ts'
 import { tmpfsOptions } from '../../store/specs/mount-options.ts'
 import { withRunOptions } from '../../store/specs/run-options.ts'
@@ -218,7 +219,7 @@ test('access to the host needs format 4 and a container, and the policy sees it'
     'security_opt: [systempaths=unconfined]',
   ]) {
     const service = specOf(load({ web }))
-    const spec = withRunOptions(service, featuresAt(4)).TaskTemplate
+    const spec = withRunOptions(service, featuresAt(LATEST_FORMAT)).TaskTemplate
     t.is(formatForLabels(service.Labels), 4)
     t.is(withRunOptions(service, featuresAt(3)).TaskTemplate.RunOptions, undefined)
     t.true(needsHostAccess(spec))

@@ -20,7 +20,7 @@ import { FakeSwarm } from '../testing/fake-swarm.ts'
 
 const AT = '2026-01-01T00:00:00Z'
 
-const CLUSTER = clusterDraft({ addressPools: ['10.0.0.0/16'], format: 2 })
+const CLUSTER = clusterDraft({ addressPools: ['10.0.0.0/16'] })
 
 /** A store with one node, and the leader's planner. */
 class Fixture {

@@ -1,5 +1,6 @@
 import test from 'ava'
 import { featuresAt } from '../../store/features.ts'
+import { formatOf, LATEST_FORMAT } from '../../store/format.ts'
 import { encodeTransaction } from '../../store/codec.ts'
 import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import { StoreStateMachine } from '../../store/state-machine.ts'
@@ -37,7 +38,9 @@ function createFixture(): {
   let index = 0
   const write = (actions: readonly Action[]): void => {
     index += 1
-    const data = encodeTransaction(transactionOf(`r${index}`, actions))
+    const data = encodeTransaction(transactionOf(`r${index}`, actions), {
+      format: formatOf(machine.store),
+    })
     const [result] = machine.apply([{ index, term: 1, data }])
     if (result?.ok !== true) throw new Error(JSON.stringify(result))
   }
@@ -96,7 +99,7 @@ test('unsupported mounts are rejected unless the service already has them', (t) 
   assertRejected(mountSpec('a', {}, 'cluster'), /cluster volumes are not supported/)
   const share = { Name: 'local', Options: { type: 'nfs', device: ':/x', o: 'addr=nas' } }
   assertRejected(mountSpec('a', share), /not supported by every node yet/)
-  write([{ type: 'create', table: 'cluster', object: clusterDraft({ format: 2 }) }])
+  write([{ type: 'create', table: 'cluster', object: clusterDraft() }])
   t.notThrows(() => createService(store, { id: 's', spec: mountSpec('a', share) }))
   assertRejected(mountSpec('a', { Options: { type: 'nfs' } }), /missing required option: "device"/)
   write(createService(store, { id: 's', spec: mountSpec('a', { Name: 'local' }) }))
@@ -114,7 +117,7 @@ test('unsupported mounts are rejected unless the service already has them', (t) 
 })
 
 test('unsupported options produce warnings', (t) => {
-  const warningsFor = (part: object, format = 2) => {
+  const warningsFor = (part: object, format: number = LATEST_FORMAT) => {
     return taskWarnings(
       serviceSpec('web', 1, { TaskTemplate: { ...taskSpec(), ...part } }),
       featuresAt(format),
@@ -127,7 +130,7 @@ test('unsupported options produce warnings', (t) => {
     warningsFor({ LogDriver: { Name: 'syslog' } }).join(),
     /^log driver syslog: not supported/,
   )
-  const journal = (Options: object, format = 4): string =>
+  const journal = (Options: object, format: number = LATEST_FORMAT): string =>
     warningsFor({ LogDriver: { Name: 'journald', Options } }, format).join()
   const tag = '{{.Name}}/{{index .ContainerLabels "team"}}'
   t.is(journal({ tag, mode: 'blocking', 'max-size': '1m' }), '')

@@ -1,6 +1,7 @@
 import test from 'ava'
 import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
 import { Store } from '../../store/store.ts'
 import {
   clusterDraft,
@@ -25,14 +26,14 @@ class Leader implements AsyncDisposable {
   rejections = 0
   readonly #loop: AsyncDisposable
 
-  constructor(managers: number, format: number) {
+  constructor(managers: number, format: number = LATEST_FORMAT) {
     const spec = { Role: 'manager', Availability: 'active' } as const
     const nodes = Array.from({ length: managers }, (_, index) =>
       nodeDraft(`m${index + 1}`, { spec }),
     )
     writeTo(
       this.store,
-      { type: 'create', table: 'cluster', object: clusterDraft(format === 1 ? {} : { format }) },
+      { type: 'create', table: 'cluster', object: clusterDraft({ format }) },
       ...nodes.map((object) => ({ type: 'create', table: 'nodes', object }) as const),
     )
     const { store, clock } = this
@@ -79,7 +80,7 @@ class Leader implements AsyncDisposable {
 }
 
 test('the leader requests copies once, and an idle swarm writes nothing', async (t) => {
-  await using leader = new Leader(3, 2)
+  await using leader = new Leader(3)
   await leader.clock.advance(COPY_DEBOUNCE_MS)
   t.deepEqual(leader.holders(), ['m2', 'm3'])
   leader.completeCopies()
@@ -88,14 +89,14 @@ test('the leader requests copies once, and an idle swarm writes nothing', async 
 })
 
 test('a plan that loses a race is retried', async (t) => {
-  await using leader = new Leader(3, 2)
+  await using leader = new Leader(3)
   leader.rejections = 2
   await leader.clock.advance(HOUR_MS)
   t.deepEqual(leader.holders(), ['m2', 'm3'])
 })
 
 test('copies on a down node are replaced if it does not return', async (t) => {
-  await using leader = new Leader(4, 2)
+  await using leader = new Leader(4)
   await leader.clock.advance(COPY_DEBOUNCE_MS)
   leader.completeCopies()
   const [first = ''] = leader.holders()

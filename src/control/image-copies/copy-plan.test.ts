@@ -13,6 +13,7 @@ import { Store } from '../../store/store.ts'
 import { imageCopyId } from '../../store/tables/image-copies.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import {
+  clusterDraft,
   nodeDraft,
   serviceDraft,
   serviceSpec,
@@ -35,6 +36,10 @@ class TestSwarm {
   readonly store = new Store()
   readonly full = new Set<string>()
   entries = 0
+
+  constructor() {
+    writeTo(this.store, { type: 'create', table: 'cluster', object: clusterDraft() })
+  }
 
   addNode(id: string, Role: 'manager' | 'worker', architecture = 'x86_64'): void {
     const { description } = nodeDraft(id)

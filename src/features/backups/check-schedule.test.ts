@@ -8,7 +8,6 @@ import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import { Store } from '../../store/store.ts'
 import { SWARM_STATE } from '../../store/tables/backups.ts'
 import * as fixtures from '../../store/testing/fixtures.ts'
@@ -28,7 +27,7 @@ async function startWorld(t: ExecutionContext) {
   write({
     type: 'create',
     table: 'cluster',
-    object: fixtures.clusterDraft({ format: LATEST_FORMAT }),
+    object: fixtures.clusterDraft(),
   })
   write({ type: 'create', table: 'secrets', object: secret })
   for (const id of ['metered', 'n1', 'n2']) {

@@ -90,9 +90,8 @@ class World {
     return problems.map(({ Kind, Reason }) => `${Kind}: ${Reason}`)
   }
 
-  /** Switches to a format with dependencies, and adds the service `db` with the image `db:1`. */
+  /** Adds the service `db` with the image `db:1`. */
   async addDependency(fields: Partial<ServiceSpec> = {}): Promise<void> {
-    this.swarm.write([{ type: 'raiseFormat', cluster: 'cluster', format: 4, release: '0.4.0' }])
     this.swarm.createService({
       ...serviceSpec('db'),
       TaskTemplate: { ContainerSpec: { Image: 'db:1' } },
@@ -177,7 +176,6 @@ test('a job runs at its times, and not when it is created, updated or unschedule
 test('a run completes at each site, and reports the sites that it has skipped', async (t) => {
   const world = await World.create(t, EVERY_MINUTE)
   const { swarm, id } = world
-  swarm.write([{ type: 'raiseFormat', cluster: 'cluster', format: 4, release: '0.4.0' }])
   for (const node of ['n0', 'n1'])
     swarm.updateNode(node, ({ spec }) => ({ spec: { ...spec, Labels: { 'skein.site': node } } }))
   await world.relabel({ ...EVERY_MINUTE, 'skein.replicas-per-site': '1' })
@@ -196,7 +194,6 @@ for (const after of ['db', 'db:completed']) {
     const { swarm, id } = world
     const Labels = { 'skein.replicas-per-site': '1' }
     const Mode = after === 'db' ? {} : { ReplicatedJob: {} }
-    swarm.write([{ type: 'raiseFormat', cluster: 'cluster', format: 4, release: '0.4.0' }])
     for (const node of ['n0', 'n1'])
       swarm.updateNode(node, ({ spec }) => ({ spec: { ...spec, Labels: { 'skein.site': node } } }))
     swarm.behaviours.set('db:1', after === 'db' ? 'run' : 'complete')

@@ -6,8 +6,10 @@ import type { MeshHost } from '../../mesh/mesh.ts'
 import { connectAll, waitUntilConnected, loopbackMesh } from '../../mesh/testing/swarm.ts'
 import { isAfter } from '../../runtime/output/log-time.ts'
 import type { LogLine } from '../../runtime/output/task-log.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
 import { Store } from '../../store/store.ts'
 import {
+  clusterDraft,
   nodeDraft,
   serviceDraft,
   serviceSpec,
@@ -113,7 +115,10 @@ async function startNode(store: Store): Promise<TestNode> {
 }
 
 /** Starts a linked manager and worker that share a store with one service, `service`. */
-export async function startCluster(t: ExecutionContext): Promise<TestCluster> {
+export async function startCluster(
+  t: ExecutionContext,
+  format: number = LATEST_FORMAT,
+): Promise<TestCluster> {
   const store = new Store()
   const apply = (...actions: readonly Action[]): void => {
     const index = store.index + 1
@@ -121,6 +126,7 @@ export async function startCluster(t: ExecutionContext): Promise<TestCluster> {
     const result = store.applyTransaction(transaction, index)
     if (!result.ok) throw new Error(result.message)
   }
+  apply({ type: 'create', table: 'cluster', object: clusterDraft({ format }) })
   const [manager, worker] = [await startNode(store), await startNode(store)]
   t.teardown(() => Promise.all([manager.mesh.close(), worker.mesh.close()]))
   for (const [node, Role] of [

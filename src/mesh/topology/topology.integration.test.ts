@@ -2,7 +2,6 @@
 import test from 'ava'
 import { at } from '../../base/assert.ts'
 import { TEST_SEED } from '../../base/testing/seed.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import type { Member } from '../interfaces.ts'
 import { SimulatedMeshes, type SimulatedMesh } from '../testing/simulation/simulated-meshes.ts'
 import { Ring } from './ring.ts'
@@ -45,7 +44,7 @@ class Swarm {
   }
 
   async add() {
-    const node = await this.#meshes.add({ format: LATEST_FORMAT, timers: { releaseAfterMs } })
+    const node = await this.#meshes.add({ timers: { releaseAfterMs } })
     const index = this.nodes.push(node) - 1
     node.mesh.handle(unchecked('echo'), async (body) => body)
     node.mesh.onPeer(({ nodeId, reachable }) => {

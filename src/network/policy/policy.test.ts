@@ -7,7 +7,6 @@ import { POLICY_ID, type NetworkRule } from '../../store/tables/policy.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import {
   clusterDraft,
-  raiseFormat,
   serviceDraft,
   serviceSpec,
   taskDraft,
@@ -29,7 +28,6 @@ const DB: NetworkRule = {
 function createFixture(...network: NetworkRule[]) {
   const store = new Store()
   writeTo(store, { type: 'create', table: 'cluster', object: clusterDraft() })
-  raiseFormat(store)
   for (const name of ['db', 'web', 'api']) {
     const Labels = name === 'api' ? { 'com.docker.stack.namespace': 'shop' } : {}
     const object = serviceDraft(name, { ...serviceSpec(name), Labels })

@@ -64,7 +64,7 @@ async function newNode(t: ExecutionContext) {
     const transaction = transactionOf(`request${store.index}`, [action])
     t.true(store.applyTransaction(transaction, store.index + 1, LATEST_FORMAT).ok)
   }
-  write({ type: 'create', table: 'cluster', object: clusterDraft({ format: LATEST_FORMAT }) })
+  write({ type: 'create', table: 'cluster', object: clusterDraft() })
   return {
     seen,
     images,

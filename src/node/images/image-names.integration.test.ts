@@ -22,7 +22,7 @@ async function resolveOnAll(name: string, ...nodes: readonly ImageStore[]): Prom
 }
 
 test('a name loaded on a manager applies to all nodes and overrides the workers’ names', async (t) => {
-  await using cluster = await ImageTestCluster.create(2)
+  await using cluster = await ImageTestCluster.create()
   const [m1, m2, w1] = [
     await cluster.node('m1'),
     await cluster.node('m2'),
@@ -53,7 +53,7 @@ test('a name loaded on a manager applies to all nodes and overrides the workers�
 })
 
 test('`image tag` applies swarm-wide on a manager, and on a worker if no manager has the name', async (t) => {
-  await using cluster = await ImageTestCluster.create(2)
+  await using cluster = await ImageTestCluster.create()
   const [m1, m2, w1] = [
     await cluster.node('m1'),
     await cluster.node('m2'),
@@ -75,7 +75,7 @@ test('`image tag` applies swarm-wide on a manager, and on a worker if no manager
 })
 
 test('promoting a worker does not change how names resolve', async (t) => {
-  await using cluster = await ImageTestCluster.create(2)
+  await using cluster = await ImageTestCluster.create()
   const [m1, w1] = [await cluster.node('m1'), await cluster.node('w1')]
   for (const content of ['1', '2', '3'])
     await load(w1, buildImageArchive(content, 'web:1', 'own:1'))
@@ -88,7 +88,7 @@ test('promoting a worker does not change how names resolve', async (t) => {
 })
 
 test('a manager that joins with its own images adds names but overrides none', async (t) => {
-  await using cluster = await ImageTestCluster.create(2)
+  await using cluster = await ImageTestCluster.create()
   const m1 = await cluster.node('m1', { loaded: [buildImageArchive('first', 'web:1')] })
   t.is((await m1.resolve('web:1'))?.origin, undefined, 'the first manager’s names are published')
   const index = cluster.store.index
@@ -107,7 +107,7 @@ test('a manager that joins with its own images adds names but overrides none', a
 })
 
 test('a name resolves to its newest image, and falls back when that image is removed', async (t) => {
-  await using cluster = await ImageTestCluster.create(2)
+  await using cluster = await ImageTestCluster.create()
   const [m1, m2] = [await cluster.node('m1'), await cluster.node('m2')]
   await load(m1, buildImageArchive('old', 'web:1'))
   await load(m2, buildImageArchive('new', 'web:1'))
@@ -120,7 +120,7 @@ test('a name resolves to its newest image, and falls back when that image is rem
 })
 
 test('all nodes agree on one image when managers load the same name concurrently', async (t) => {
-  await using cluster = await ImageTestCluster.create(2)
+  await using cluster = await ImageTestCluster.create()
   const [m1, m2, w1] = [
     await cluster.node('m1'),
     await cluster.node('m2'),
@@ -144,7 +144,7 @@ test('all nodes agree on one image when managers load the same name concurrently
 })
 
 test('a name loaded without a leader takes effect once there is one', async (t) => {
-  await using cluster = await ImageTestCluster.create(2)
+  await using cluster = await ImageTestCluster.create()
   const [m1, m2] = [await cluster.node('m1'), await cluster.node('m2')]
   await load(m1, buildImageArchive('old', 'web:1'))
   const old = await digestOf(m1, 'web:1')
@@ -178,7 +178,7 @@ test('after an upgrade, the managers’ names apply and the newest one wins', as
 })
 
 test('a name survives the demotion of its manager, and any manager can then remove it', async (t) => {
-  await using cluster = await ImageTestCluster.create(2)
+  await using cluster = await ImageTestCluster.create()
   const [m1, m2] = [await cluster.node('m1'), await cluster.node('m2')]
   await load(m1, buildImageArchive('good', 'web:1'))
   t.is((await rejectionOf(m2.remove('web:1'))).code, 'NOT_FOUND')
@@ -190,7 +190,7 @@ test('a name survives the demotion of its manager, and any manager can then remo
 })
 
 test('revoking a compromised manager removes the names it published', async (t) => {
-  await using cluster = await ImageTestCluster.create(2)
+  await using cluster = await ImageTestCluster.create()
   const [m1, m2] = [await cluster.node('m1'), await cluster.node('m2')]
   await load(m1, buildImageArchive('good', 'web:1'))
   const names = Array.from({ length: 250 }, (_, number) => `bad:${number}`)
@@ -207,7 +207,7 @@ test('revoking a compromised manager removes the names it published', async (t) 
 })
 
 test('assigning or removing an image name is recorded in the audit log', async (t) => {
-  await using cluster = await ImageTestCluster.create(2)
+  await using cluster = await ImageTestCluster.create()
   const [m1, w1] = [await cluster.node('m1'), await cluster.node('w1')]
   const requester = { user: 'ann', command: 'image load' }
   await load(m1, buildImageArchive('good', 'web:1'), { requester })
@@ -229,7 +229,7 @@ test('assigning or removing an image name is recorded in the audit log', async (
 })
 
 test('names beyond the limit are rejected before anything is loaded', async (t) => {
-  await using cluster = await ImageTestCluster.create(2)
+  await using cluster = await ImageTestCluster.create()
   const m1 = await cluster.node('m1')
   await load(m1, buildImageArchive('good', 'web:1'))
   const action = (number: number): Action => {
@@ -254,7 +254,7 @@ test('names beyond the limit are rejected before anything is loaded', async (t) 
 })
 
 test('a name lists the platforms that a later load adds to its index', async (t) => {
-  await using cluster = await ImageTestCluster.create(2)
+  await using cluster = await ImageTestCluster.create()
   const m1 = await cluster.node('m1')
   for (const count of [1, 2]) {
     const archive = archiveOf('web:1', (layout) => {

@@ -6,7 +6,6 @@ import { authorize } from '../../cluster/roles/authorization.ts'
 import type { ImageStore } from '../../image/image-store.ts'
 import { temporaryDirectory } from '../../image/testing/image-fixtures.ts'
 import { load, open } from '../../image/testing/store-helpers.ts'
-import { LATEST_FORMAT } from '../../store/format.ts'
 import { REPORTED_REPOSITORIES_MAX } from '../../store/report-limits.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { LOCAL_REPOSITORIES_MAX, localRepositoryId } from '../../store/tables/local-repositories.ts'
@@ -23,7 +22,7 @@ function report(count: number): Action {
 }
 
 test('a repository that any node ever named stays local to the swarm', async (t) => {
-  await using cluster = await ImageTestCluster.create(LATEST_FORMAT)
+  await using cluster = await ImageTestCluster.create()
   const manager = await cluster.node('m1')
   const worker = await cluster.node('w1', { loaded: [buildImageArchive('a', 'early:1')] })
   await load(worker, buildImageArchive('b', 'shop/app:1'))
@@ -39,7 +38,7 @@ test('a repository that any node ever named stays local to the swarm', async (t)
 })
 
 test('the advice for a pinned image never replaces a name', async (t) => {
-  await using cluster = await ImageTestCluster.create(LATEST_FORMAT)
+  await using cluster = await ImageTestCluster.create()
   const { pullPolicy } = await cluster.node('m1', { loaded: [buildImageArchive('a', 'web:1')] })
   const pinned = `web:1@sha256:${'a'.repeat(64)}`
   t.regex(pullPolicy.decide(pinned, 'hub').reason ?? '', /pull docker\.io\/library\/web@sha256:a+$/)
@@ -47,7 +46,7 @@ test('the advice for a pinned image never replaces a name', async (t) => {
 })
 
 test('an older service reserves its current image and its rollback image', async (t) => {
-  await using cluster = await ImageTestCluster.create(LATEST_FORMAT)
+  await using cluster = await ImageTestCluster.create()
   const manager = await cluster.node('m1')
   const specFor = (Image: string): ServiceSpec =>
     serviceSpec('app', 1, { TaskTemplate: { ContainerSpec: { Image } } })
@@ -60,7 +59,7 @@ test('an older service reserves its current image and its rollback image', async
 })
 
 test('every short name counts as local once the record is full', async (t) => {
-  await using cluster = await ImageTestCluster.create(LATEST_FORMAT)
+  await using cluster = await ImageTestCluster.create()
   const manager = await cluster.node('m1')
   await cluster.proposer.propose([report(LOCAL_REPOSITORIES_MAX - 1)])
   t.true(asksHub(manager, 'nginx'))
@@ -74,7 +73,7 @@ test('every short name counts as local once the record is full', async (t) => {
 })
 
 test('a worker may report its repositories, but only so many at a time', async (t) => {
-  await using cluster = await ImageTestCluster.create(LATEST_FORMAT)
+  await using cluster = await ImageTestCluster.create()
   await cluster.node('m1')
   await cluster.node('w1')
   t.notThrows(() => authorize(cluster.store, 'w1', [report(REPORTED_REPOSITORIES_MAX)]))

@@ -76,7 +76,7 @@ const DENIED =
   /^image "[^"]+": denied by another node: a worker may only fetch the images of its own tasks/
 
 test('a worker may fetch only the images of its tasks, and a manager may fetch any', async (t) => {
-  await using cluster = await ImageTestCluster.create(2)
+  await using cluster = await ImageTestCluster.create()
   const [m1, m2] = [await cluster.node('m1'), await cluster.node('m2')]
   const [w1, w2] = [await cluster.node('w1'), await cluster.node('w2')]
   await load(m1, buildImageArchive('web', 'web:1'))
@@ -99,7 +99,7 @@ test('a worker may fetch only the images of its tasks, and a manager may fetch a
 })
 
 test('a worker may fetch the copies assigned to it, but cannot assign itself one', async (t) => {
-  await using cluster = await ImageTestCluster.create(2)
+  await using cluster = await ImageTestCluster.create()
   const m1 = await cluster.node('m1')
   const [w1, w2] = [await cluster.node('w1'), await cluster.node('w2')]
   await load(m1, buildImageArchive('web', 'web:1'))
@@ -111,7 +111,7 @@ test('a worker may fetch the copies assigned to it, but cannot assign itself one
 })
 
 test('an image is denied once the worker’s last task has finished and cannot run again', async (t) => {
-  await using cluster = await ImageTestCluster.create(2)
+  await using cluster = await ImageTestCluster.create()
   const [m1, w1] = [await cluster.node('m1'), await cluster.node('w1')]
   for (const name of ['ended:1', 'again:1']) await load(m1, buildImageArchive(name, name))
   const status = { state: 'failed', timestamp: '', message: '' } as const
@@ -128,7 +128,7 @@ test('an image is denied once the worker’s last task has finished and cannot r
 })
 
 test('a node that has not seen a task yet waits for its replica to catch up before responding', async (t) => {
-  await using cluster = await ImageTestCluster.create(2)
+  await using cluster = await ImageTestCluster.create()
   const laggingReplica = new Store()
   const m1 = await cluster.node('m1', { replica: laggingReplica })
   const w1 = await cluster.node('w1')

@@ -10,6 +10,7 @@ import { authorize } from '../../cluster/roles/authorization.ts'
 import { removeNetwork } from '../../control/commands/network-commands.ts'
 import { Names } from '../../network/dns/names.ts'
 import { TimeSlices } from '../../base/time-slices.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
 import { Store } from '../../store/store.ts'
 import type { ContainerEndpoint } from '../../store/tables/attachments.ts'
 import {
@@ -33,7 +34,7 @@ const attachment = (networkId: string, ...aliases: string[]) => ({ networkId, al
  * Creates a store with a worker that runs a `db` task at 10.0.1.2. The service is on the network
  * `closed`, and the task is also attached to `open`.
  */
-function createStore(format = 2): Store {
+function createStore(format: number = LATEST_FORMAT): Store {
   const store = new Store()
   const spec = { ...nodeDraft('w').spec, Role: 'worker' } as const
   const endpoint = { ports: [], allocatedFor: 0, networks: [attachment('closed')] }

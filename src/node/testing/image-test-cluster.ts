@@ -9,7 +9,7 @@ import { dockerArchive, buildTar, temporaryDirectory } from '../../image/testing
 import { PeerNetwork } from '../../image/testing/peer-network.ts'
 import { load, open } from '../../image/testing/store-helpers.ts'
 import { requiredFormat } from '../../store/features.ts'
-import { formatOf } from '../../store/format.ts'
+import { LATEST_FORMAT, formatOf } from '../../store/format.ts'
 import { Store } from '../../store/store.ts'
 import { clusterDraft, nodeDraft, transactionOf, writeTo } from '../../store/testing/fixtures.ts'
 import { testLoops } from '../../store/testing/loops.ts'
@@ -36,12 +36,11 @@ export class ImageTestCluster implements AsyncDisposable {
     this.#closing = closing
   }
 
-  static async create(format: number): Promise<ImageTestCluster> {
+  static async create(format: number = LATEST_FORMAT): Promise<ImageTestCluster> {
     const closing = new AsyncDisposableStack()
     const { path } = closing.use(await temporaryDirectory())
     const cluster = new ImageTestCluster(path, closing)
-    const formatField = format === 1 ? {} : { format }
-    writeTo(cluster.store, { type: 'create', table: 'cluster', object: clusterDraft(formatField) })
+    writeTo(cluster.store, { type: 'create', table: 'cluster', object: clusterDraft({ format }) })
     return cluster
   }
 
@@ -105,7 +104,7 @@ export class ImageTestCluster implements AsyncDisposable {
   raiseFormat(): void {
     const cluster = this.store.cluster()
     const version = cluster?.meta.version ?? 0
-    this.write({ type: 'update', table: 'cluster', object: clusterDraft({ format: 2 }), version })
+    this.write({ type: 'update', table: 'cluster', object: clusterDraft(), version })
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -2,6 +2,7 @@
 import test from 'ava'
 import { AUDIT_EVENTS_MAX, REFUSAL_EVENTS_MAX, SCALING_EVENTS_MAX } from './audit-event.ts'
 import { REPORT_NAME_MAX } from './violation-report.ts'
+import { FIRST_FORMAT } from '../format.ts'
 import { encodeTransaction } from '../codec.ts'
 import { pack } from '../message-pack.ts'
 import { StoreStateMachine } from '../state-machine.ts'
@@ -23,7 +24,9 @@ class AuditingReplica extends Replica {
 
   constructor() {
     super()
-    this.apply([{ type: 'create', table: 'cluster', object: clusterDraft() }])
+    this.apply([
+      { type: 'create', table: 'cluster', object: clusterDraft({ format: FIRST_FORMAT }) },
+    ])
     this.apply([create.node(nodeDraft('n1'))])
   }
 

@@ -3,6 +3,7 @@
  * fields that matter to the test, and gives the rest the simplest values that real nodes would
  * write.
  */
+import { FIRST_FORMAT, LATEST_FORMAT } from '../format.ts'
 import type { Cluster } from '../tables/cluster.ts'
 import type { Node } from '../tables/nodes.ts'
 import { ROLLOUT_ID, type ReleaseRollout } from '../tables/release-rollout.ts'
@@ -99,8 +100,11 @@ export function taskDraft(id: string, fields: Partial<Draft<Task>> = {}): Draft<
   }
 }
 
-/** A cluster with an address pool for node subnets. */
-export function clusterDraft(fields: Partial<Draft<Cluster>> = {}): Draft<Cluster> {
+/** A cluster with an address pool for node subnets, by default in the format of a new swarm. */
+export function clusterDraft({
+  format = LATEST_FORMAT,
+  ...fields
+}: Partial<Draft<Cluster>> = {}): Draft<Cluster> {
   return {
     id: 'cluster',
     spec: { Name: 'default' },
@@ -108,6 +112,8 @@ export function clusterDraft(fields: Partial<Draft<Cluster>> = {}): Draft<Cluste
     sealedSecrets: new Uint8Array(8),
     addressPools: ['10.0.0.0/8'],
     subnetSize: 24,
+    // Release 0.1.0 did not store its format.
+    ...(format === FIRST_FORMAT ? {} : { format }),
     ...fields,
   }
 }
@@ -130,15 +136,6 @@ export function writeTo(store: Store, ...actions: readonly Action[]): void {
 function applyNext(store: Store, actions: readonly Action[]): TransactionResult {
   const index = store.index + 1
   return store.applyTransaction(transactionOf(`r${index}`, actions), index)
-}
-
-/** Raises the format to 2, as if all nodes had been upgraded. */
-export function raiseFormat(store: Store): void {
-  const cluster = store.cluster()
-  if (cluster === undefined) throw new Error('no swarm')
-  const { meta, ...rest } = cluster
-  const object = { ...rest, format: 2 }
-  writeTo(store, { type: 'update', table: 'cluster', object, version: meta.version })
 }
 
 /** A node's report that it refused the container `name`. */

@@ -3,6 +3,7 @@ import { setImmediate } from 'node:timers/promises'
 import { type ExecutionContext } from 'ava'
 import { encodeTransaction } from '../codec.ts'
 import { serviceDraft, serviceSpec, transactionOf, type nodeDraft } from './fixtures.ts'
+import { formatOf } from '../format.ts'
 import type { Task, TaskState, TaskStatus } from '../tables/tasks.ts'
 import { StoreStateMachine } from '../state-machine.ts'
 import type { Store, StoreImage } from '../store.ts'
@@ -21,7 +22,8 @@ export class Replica {
   }
 
   apply(actions: readonly Action[], requestId = `request-${this.#next}`): TransactionResult {
-    return this.feed(encodeTransaction(transactionOf(requestId, actions)))
+    const format = formatOf(this.store)
+    return this.feed(encodeTransaction(transactionOf(requestId, actions), { format }))
   }
 
   feed(data: Uint8Array): TransactionResult {

@@ -4,7 +4,7 @@
  * those recorded from the corresponding release.
  */
 import type { encodeTransaction as Encode } from '../codec.ts'
-import { releaseOf } from '../format.ts'
+import { FIRST_FORMAT, releaseOf } from '../format.ts'
 import type { TaskStatus } from '../tables/tasks.ts'
 import type { Action, Draft } from '../transactions/transaction.ts'
 import {
@@ -67,7 +67,7 @@ function newService(id: string, name: string): Action {
 /** Each list of actions is one transaction. The comments explain why some are rejected. */
 const TRANSACTIONS: readonly (readonly Action[])[] = [
   [
-    { type: 'create', table: 'cluster', object: clusterDraft() },
+    { type: 'create', table: 'cluster', object: clusterDraft({ format: FIRST_FORMAT }) },
     { type: 'create', table: 'nodes', object: nodeDraft('n1', { spec: MANAGER }) },
     { type: 'create', table: 'nodes', object: nodeDraft('n2', { certificate: Uint8Array.of(7) }) },
   ],

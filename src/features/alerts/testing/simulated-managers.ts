@@ -57,7 +57,7 @@ export class SimulatedManagers {
     const spec = { Role: 'manager', Availability: 'active' } as const
     const sealed = { keyId: 'key', box: new Uint8Array(), queue: EMPTY_QUEUE }
     this.apply([
-      { type: 'create', table: 'cluster', object: clusterDraft({ format: LATEST_FORMAT }) },
+      { type: 'create', table: 'cluster', object: clusterDraft() },
       ...MANAGERS.map((id): Action => ({
         type: 'create',
         table: 'nodes',

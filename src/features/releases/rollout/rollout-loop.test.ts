@@ -7,7 +7,6 @@ import { seededRandom } from '../../../base/random.ts'
 import { suspendingRollout } from '../../../cluster/upgrade/suspension.ts'
 import { ManualClock } from '../../../control/testing/manual-clock.ts'
 import type { PeerState } from '../../../mesh/interfaces.ts'
-import { LATEST_FORMAT } from '../../../store/format.ts'
 import { ROLLOUT_ID } from '../../../store/tables/release-rollout.ts'
 import { clusterDraft, nodeDraft, rolloutDraft, writeTo } from '../../../store/testing/fixtures.ts'
 import { Replica, create } from '../../../store/testing/replica.ts'
@@ -50,7 +49,7 @@ class SimulatedSwarm implements AsyncDisposable {
     for (const id of ids) this.#statuses.set(id, OLD)
     writeTo(
       this.store,
-      { type: 'create', table: 'cluster', object: clusterDraft({ format: LATEST_FORMAT }) },
+      { type: 'create', table: 'cluster', object: clusterDraft() },
       ...ids.map((id) => create.node(nodeDraft(id))),
     )
     writeTo(this.store, { type: 'create', table: 'releaseRollouts', object: rolloutDraft() })

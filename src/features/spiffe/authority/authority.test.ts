@@ -10,7 +10,6 @@ import { systemRandom } from '../../../base/random.ts'
 import { until } from '../../../base/testing/until.ts'
 import { ManualClock } from '../../../control/testing/manual-clock.ts'
 import type { PeerState } from '../../../mesh/interfaces.ts'
-import { LATEST_FORMAT } from '../../../store/format.ts'
 import { identityPath } from '../../../store/specs/spiffe-id.ts'
 import { readAuthority, retireRoots } from '../../../store/spiffe-authority.ts'
 import { Store } from '../../../store/store.ts'
@@ -97,7 +96,7 @@ class TwoNodes {
     this.write({
       type: 'create',
       table: 'cluster',
-      object: clusterDraft({ format: LATEST_FORMAT }),
+      object: clusterDraft(),
     })
     this.write({ type: 'create', table: 'nodes', object: manager })
     this.write({ type: 'create', table: 'nodes', object: nodeDraft('w') })

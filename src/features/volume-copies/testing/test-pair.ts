@@ -9,7 +9,6 @@ import { silentLogger } from '../../../base/log.ts'
 import { systemRandom } from '../../../base/random.ts'
 import { until } from '../../../base/testing/until.ts'
 import { createStartGate } from '../../../daemon/wiring/volumes.ts'
-import { LATEST_FORMAT } from '../../../store/format.ts'
 import type { Labels, MountSpec, TaskSpec } from '../../../store/specs/spec.ts'
 import { primaryIn } from '../../../store/specs/standby.ts'
 import { Store } from '../../../store/store.ts'
@@ -55,7 +54,7 @@ export class TestPair implements AsyncDisposable {
       {
         type: 'create',
         table: 'cluster',
-        object: fixtures.clusterDraft({ format: LATEST_FORMAT }),
+        object: fixtures.clusterDraft(),
       },
       { type: 'create', table: 'nodes', object: fixtures.nodeDraft('a') },
       { type: 'create', table: 'nodes', object: fixtures.nodeDraft('b') },

@@ -1,6 +1,5 @@
 import test from 'ava'
 import { TEST_SEED } from '../../../base/testing/seed.ts'
-import { LATEST_FORMAT } from '../../../store/format.ts'
 import { connectAll } from '../swarm.ts'
 import { SimulatedMeshes, type SimulatedMesh } from './simulated-meshes.ts'
 import { SERVER_CPU, SimulatedProcess } from './simulated-process.ts'
@@ -9,7 +8,7 @@ import { unchecked } from '../../../base/testing/mesh-methods.ts'
 
 async function threeMeshes() {
   const meshes = new SimulatedMeshes(TEST_SEED)
-  const add = (): Promise<SimulatedMesh> => meshes.add({ format: LATEST_FORMAT })
+  const add = (): Promise<SimulatedMesh> => meshes.add()
   const [a, b, c] = [await add(), await add(), await add()]
   connectAll([a.mesh, b.mesh, c.mesh])
   return { simulation: meshes.simulation, network: meshes.network, a, b, c }

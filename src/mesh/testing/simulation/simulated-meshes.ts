@@ -6,6 +6,7 @@ import { simulatedHost } from './simulated-host.ts'
 import { SimulatedNetwork, type Endpoint } from './simulated-network.ts'
 import { SERVER_CPU, SimulatedProcess, type CpuCosts } from './simulated-process.ts'
 import { Simulation } from './simulation.ts'
+import { LATEST_FORMAT } from '../../../store/format.ts'
 
 const LATENCY_MS = 0.5
 
@@ -44,7 +45,12 @@ export class SimulatedMeshes {
     const startHost = simulatedHost({ network: this.network, ip, process, observer })
     const mesh = await createMesh(
       { clock: process, random, log: silentLogger, startHost },
-      { privateKeySeed: random.bytes(32), listenAddresses: [`/ip4/${ip}/tcp/2377`], ...options },
+      {
+        privateKeySeed: random.bytes(32),
+        listenAddresses: [`/ip4/${ip}/tcp/2377`],
+        format: LATEST_FORMAT,
+        ...options,
+      },
     )
     return { ip, process, mesh }
   }
