@@ -10,7 +10,12 @@ import { ulimitArguments } from './buildah/build-arguments.ts'
 
 test('RUN steps get no higher resource limits than the daemon may grant', (t) => {
   const hard = new Map(Object.entries({ RLIMIT_NOFILE: 8192, RLIMIT_NPROC: 500, RLIMIT_CORE: 0 }))
-  const host = { ...readHostLimits(), hard, capabilities: new Set<string>() }
+  const host = {
+    ...readHostLimits(),
+    hard,
+    isInUserNamespace: false,
+    capabilities: new Set<string>(),
+  }
   const core = [{ Name: 'core', Soft: -1, Hard: -1 }]
   t.deepEqual(ulimitArguments(core, host), [
     '--ulimit=nofile=8192:8192',

@@ -1,7 +1,8 @@
 /**
  * The capabilities and resource limits that this process can pass on to containers. A runtime fails
  * outright if asked for more: raising a hard limit requires CAP_SYS_RESOURCE, which root lacks on
- * some hosts (getrlimit(2)). Every request is therefore clamped to these values. Source: proc(5).
+ * some hosts, and which has no effect on limits inside a user namespace (getrlimit(2)). Every
+ * request is therefore clamped to these values. Source: proc(5).
  */
 import { accessSync, constants, existsSync, readFileSync, readdirSync } from 'node:fs'
 import { hasErrno } from '../../base/errors.ts'
@@ -20,6 +21,8 @@ export interface HostLimits {
   readonly capabilities: ReadonlySet<string>
   /** Hard limits by OCI name. Infinity means unlimited. */
   readonly hard: ReadonlyMap<string, number>
+  /** Whether the daemon runs in a user namespace, as in an unprivileged LXC container. */
+  readonly isInUserNamespace: boolean
   /** The daemon's OOM score adjustment, from −1000 to 1000. */
   readonly oomScoreAdj: number
   /** Whether containers can have their own network sysctls. */
@@ -64,12 +67,19 @@ export function readHostLimits(): HostLimits {
   return {
     capabilities: mask === undefined ? new Set(ALL_CAPABILITIES) : decodeCapabilityMask(mask),
     hard: parseLimits(readFileSync('/proc/self/limits', 'utf8')),
+    isInUserNamespace: isInUserNamespace(),
     oomScoreAdj: Number(readFileSync('/proc/self/oom_score_adj', 'utf8')),
     canSetNetworkSysctls: isWritable('/proc/sys/net/ipv4/ping_group_range'),
     thermalPaths: readdirSync(CPU_DIRECTORY)
       .map((name) => `${CPU_DIRECTORY}/${name}/thermal_throttle`)
       .filter((path) => existsSync(path)),
   }
+}
+
+/** The initial namespace maps every ID. A kernel without user namespaces has no map. */
+function isInUserNamespace(): boolean {
+  const path = '/proc/self/uid_map'
+  return existsSync(path) && !/^\s*0\s+0\s+4294967295\s*$/.test(readFileSync(path, 'utf8'))
 }
 
 /** Serialises a document for the OCI runtime, writing "unlimited" as the exact `RLIM_INFINITY`. */
@@ -120,9 +130,10 @@ export function clampLimits(
     const hard = ulimit.Hard < 0 ? UNLIMITED : ulimit.Hard
     byType.set(`RLIMIT_${ulimit.Name.toUpperCase()}`, { soft, hard })
   }
+  const mayRaise = host.capabilities.has('CAP_SYS_RESOURCE') && !host.isInUserNamespace
   return [...byType].map(([type, { soft, hard }]) => {
     const hostLimit = host.hard.get(type) ?? Infinity
-    const ceiling = host.capabilities.has('CAP_SYS_RESOURCE') ? Infinity : hostLimit
+    const ceiling = mayRaise ? Infinity : hostLimit
     return { type, soft: Math.min(soft, hard, ceiling), hard: Math.min(hard, ceiling) }
   })
 }

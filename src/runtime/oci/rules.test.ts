@@ -24,6 +24,7 @@ const ALL = new Set(ALL_CAPABILITIES)
 const HOST = {
   capabilities: ALL,
   hard: new Map(),
+  isInUserNamespace: false,
   oomScoreAdj: -500,
   canSetNetworkSysctls: true,
   thermalPaths: ['/hot'],
@@ -81,6 +82,7 @@ Max processes             unlimited            unlimited            processes
     { type: 'RLIMIT_NPROC', soft: 10, hard: 20 },
   ])
   t.deepEqual(clampLimits([], host)[0], { type: 'RLIMIT_NOFILE', soft: 1_048_576, hard: 1_048_576 })
+  t.like(clampLimits([], { ...host, isInUserNamespace: true }), [{ soft: 4096, hard: 4096 }])
 })
 
 test('an unlimited resource is written as RLIM_INFINITY, and user strings are unchanged', (t) => {
