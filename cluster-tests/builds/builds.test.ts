@@ -221,7 +221,7 @@ COPY --from=base:1 /bin/busybox /
   t.deepEqual(leftovers(node), [])
 })
 
-testRequiring(...NEEDS, 'docker-compose').serial(
+testRequiring(...NEEDS, 'compose-2').serial(
   'Compose builds several services and runs them (long)',
   async (t) => {
     await using swarm = new TestSwarm(1, 204)

@@ -190,7 +190,7 @@ testRequiring(...PREREQUISITES, 'docker').serial(
   },
 )
 
-testRequiring(...PREREQUISITES, 'docker-compose').serial(
+testRequiring(...PREREQUISITES, 'compose-2').serial(
   'docker-compose up --build runs the example (long)',
   async (t) => {
     await using project = new Project(1, 171)

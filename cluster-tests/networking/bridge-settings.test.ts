@@ -84,7 +84,7 @@ networks:
         - { subnet: "fd00:1::/64" }
 `
 
-testRequiring(...NEEDS, 'docker-compose').serial(
+testRequiring(...NEEDS, 'compose-2').serial(
   'Compose sets subnets, addresses and links',
   async (t) => {
     t.timeout(300_000)

@@ -36,6 +36,12 @@ const PROBES = {
   containerd: () => commandError('containerd', '--version'),
   dockerd: () => commandError('dockerd', '--version'),
   'docker-compose': () => commandError('docker-compose', '--version'),
+  'compose-2': () =>
+    commandError(
+      'sh',
+      '-c',
+      'docker-compose version --short | grep "^1\\." >&2 && exit 1; docker-compose version',
+    ),
   'docker-registry': () => commandError('docker-registry', '--version'),
   buildah: () => commandError('buildah', '--version'),
   'docker-py': () => commandError('/usr/bin/python3', '-c', 'import docker'),
