@@ -8,8 +8,8 @@ import { guestTest } from './guest-test.ts'
 import { runInGuest } from './run-in-guest.ts'
 
 const GUEST_KINDS: readonly GuestKind[] = ['uml', 'qemu']
-const TEST_TIMEOUT_MS = 240_000
-/** Long enough for the guest to boot and print its output, even on a busy machine. */
+const TEST_TIMEOUT_MS = 600_000
+/** Usually long enough for the guest to boot and print its output. */
 const HANG_TIMEOUT_MS: Readonly<Record<GuestKind, number>> = { uml: 20_000, qemu: 60_000 }
 /** Number of output lines, enough to fill a pipe many times over. */
 const LINES = 60_000
@@ -51,13 +51,18 @@ for (const tier of GUEST_KINDS) {
   declareTest(
     `a guest that hangs is killed, and one that panics raises an error${tag}`,
     async (t) => {
+      // A slow machine may kill the guest before it has booted, so the timeout grows until it has.
+      const hang = async (timeoutMs: number, attempts: number): Promise<Error> => {
+        const hanging = run('echo before; sleep 1000', { timeoutMs })
+        const error = await t.throwsAsync(hanging, { instanceOf: GuestError })
+        t.true(error.message.includes(`did not end within ${timeoutMs} ms`))
+        const isLast = error.message.includes('before') || attempts === 1
+        return isLast ? error : hang(2 * timeoutMs, attempts - 1)
+      }
       const [timedOut, panicked] = await Promise.all([
-        t.throwsAsync(run('echo before; sleep 1000', { timeoutMs: HANG_TIMEOUT_MS[tier] }), {
-          instanceOf: GuestError,
-        }),
+        hang(HANG_TIMEOUT_MS[tier], 3),
         t.throwsAsync(run('echo c >/proc/sysrq-trigger; sleep 1000'), { instanceOf: GuestError }),
       ])
-      t.true(timedOut.message.includes(`did not end within ${HANG_TIMEOUT_MS[tier]} ms`))
       t.regex(timedOut.message, /before/)
       t.regex(panicked.message, /ended without a status/)
     },

@@ -6,6 +6,7 @@ import { cpSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
 import { api, skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
+import { REMOVAL_CHECK_MAX_MS } from '../../src/cluster/limits.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import { nodeIdOf } from '../harness/web.ts'
 
@@ -176,11 +177,14 @@ test.serial(
 )
 
 /** Waits until `skein info` matches the pattern, and returns its output. */
+/** An isolated node backs off between its queries, and a busy manager may miss one of them. */
 function untilInfoMatches(daemon: Daemon, pattern: RegExp): Promise<string> {
-  return until(`${daemon.options.name} to report ${pattern}`, async () => {
+  const probe = async (): Promise<string> => {
     const info = await skeinOk(daemon, 'info')
-    return pattern.test(info) && info
-  })
+    if (!pattern.test(info)) throw new Error(info)
+    return info
+  }
+  return until(`${daemon.options.name} to report ${pattern}`, probe, REMOVAL_CHECK_MAX_MS)
 }
 
 test.serial(

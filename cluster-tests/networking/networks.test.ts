@@ -231,7 +231,7 @@ kernelTest('a task gets its interface back when the parent is created again (lon
   const [task] = await untilTasks(first, 'web', 1)
   const address = addressOn(task, 'eth1')
   const restored = (): Promise<string> =>
-    until('the interface', () => Promise.resolve(addressOn(task, 'eth1')))
+    until('the interface', () => Promise.resolve(addressOn(task, 'eth1') || undefined))
 
   deleteParent()
   await until('the problem', async () =>

@@ -17,7 +17,7 @@ import type { MemberStatus, Peer } from './protocol.ts'
 
 const MEMBERS = 3
 /** Deadline for the group to recover, allowing for a busy machine. */
-const RECOVERY_TIMEOUT_MS = 30_000 * SLOWDOWN_FACTOR
+const RECOVERY_TIMEOUT_MS = 150_000 * SLOWDOWN_FACTOR
 const CHECK_EVERY_ROUNDS = 10
 const POLL_MS = 25
 

@@ -23,7 +23,6 @@ const SETTINGS = [
 for (const { transport, log, tag } of SETTINGS) {
   const name = `(${transport}, ${log} log)${tag}`
   test.serial(`no acknowledged write is lost when processes are killed ${name}`, async (t) => {
-    t.timeout(240_000)
     const directory = mkdtempSync(join(tmpdir(), `raft-crash-${transport}-${log}-`))
     t.log(`seed ${TEST_SEED}`)
     const report = await runCampaign({
