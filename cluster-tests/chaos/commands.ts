@@ -1,9 +1,9 @@
 /** The commands. They do not wait for their effects, and any of them may fail during a fault. */
-import { rmSync, writeFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import type { Random } from '../../src/base/random.ts'
 import type { Machine } from '../harness/machine.ts'
-import { MANAGERS, WORKERS, pick, type CommandKind } from './plan.ts'
-import { IMAGES, JOB, PAIRED, SECRETS, STACK, createCommand, stackFile } from './workloads.ts'
+import { MANAGERS, WORKERS, pick, siteOf, type CommandKind } from './plan.ts'
+import { IMAGES, JOB, PAIRED, SECRETS, createCommand } from './workloads.ts'
 import type { World } from './world.ts'
 
 type Command = (
@@ -12,6 +12,14 @@ type Command = (
   random: Random,
   service?: string,
 ) => Promise<unknown>
+
+export interface ServiceJson {
+  readonly Spec: {
+    readonly Name: string
+    readonly TaskTemplate: { readonly ContainerSpec: { readonly Env?: readonly string[] } }
+  }
+  readonly UpdateStatus?: { readonly State: string }
+}
 
 /** Most drains pick the node of one of these services, or too few would move a volume. */
 const DRAIN_TARGETS = ['moving', 'moving', 'copied', 'none', 'none']
@@ -43,18 +51,12 @@ export const COMMANDS: Readonly<Record<CommandKind, Command>> = {
     const isDone = await world.attempt(manager, 'service', 'scale', '-d', `${service}=${replicas}`)
     world.expectations.record(service, 'replicas', replicas, isDone)
   },
-  async drain(world, manager, random, target) {
+  drain(world, manager, random, target) {
     const [anyMachine, service] = [
       pick(random, world.machines),
       target ?? pick(random, DRAIN_TARGETS),
     ]
-    const drained =
-      world.machines.find((machine) =>
-        machine.containers().some(({ env }) => env.get('SERVICE') === service),
-      ) ?? anyMachine
-    await activateNodes(world, manager)
-    world.disturbances.hasOperatorActed ||= world.pair.members().includes(drained)
-    await world.attempt(manager, 'node', 'update', '--availability', 'drain', drained.name)
+    return drain(world, manager, world.machineOf(service) ?? anyMachine)
   },
   rotate: rotateSecrets,
   async prune(world, _, random) {
@@ -79,20 +81,19 @@ export const COMMANDS: Readonly<Record<CommandKind, Command>> = {
     if (await world.attempt(worker, 'swarm', 'leave')) await admit(world, manager, worker)
   },
   'run-job': (world, manager) => world.attempt(manager, 'service', 'run', '-d', JOB),
-  async deploy(world, manager, random) {
-    const [image, version] = [pick(random, IMAGES), world.newValue()]
-    const [file, bundle] = [world.path('stack.yml'), world.path(`${STACK.name}.skein`)]
-    writeFileSync(file, stackFile(image, version))
-    writeFileSync(world.path('version'), version)
-    rmSync(bundle, { force: true })
-    if (!(await loadImage(world, manager, image))) return
-    const isBundled = random.integer(2) === 0
-    const pack = ['bundle', 'create', '--compose', '-c', file, '-o', bundle]
-    if (isBundled && !(await world.attempt(manager, ...pack))) return
-    const command = isBundled ? ['bundle', 'apply', bundle] : ['deploy', '--sign', '-c', file]
-    const isDone = await world.attempt(manager, ...command, '-d')
-    world.expectations.record(STACK.service, 'version', version, isDone)
-  },
+  deploy: ({ deployments }, manager, random) => deployments.start(manager, random),
+  'broken-migration': ({ deployments }, manager, random) =>
+    deployments.start(manager, random, { isBroken: true }),
+  'abandon-deployment': ({ deployments }, manager, random) =>
+    deployments.start(manager, random, { timeout: '1s' }),
+  publish: ({ channel }, manager, random) => channel.publish(manager, random),
+  'publish-broken': ({ channel }, manager, random) =>
+    channel.publish(manager, random, { isBroken: true }),
+  'scale-sites': ({ till }, manager) => till.scale(manager),
+  'canary-to-promote': ({ till }, manager) => till.startCanary(manager, 'promoted'),
+  'canary-to-abort': ({ till }, manager) => till.startCanary(manager, 'aborted'),
+  'broken-canary': ({ till }, manager) => till.startCanary(manager, 'failed'),
+  'decide-canary': ({ till }, manager) => till.decide(manager),
   async release(world, manager) {
     const release = ['--release', world.release.path]
     world.hasRollout = true
@@ -169,6 +170,27 @@ async function rotateSecrets(world: World, manager: Machine): Promise<void> {
   for (const service of ['web', PAIRED]) world.expectations.record(service, 'secret', value, isDone)
 }
 
+/** Ends any earlier drain first. */
+export async function drain(world: World, manager: Machine, drained: Machine): Promise<void> {
+  await activateNodes(world, manager)
+  world.disturbances.hasOperatorActed ||= world.pair.members().includes(drained)
+  await world.attempt(manager, 'node', 'update', '--availability', 'drain', drained.name)
+}
+
+/** Adds the labels that a node lacks because it is new, or has been demoted. */
+export async function labelNodes(world: World, manager: Machine): Promise<void> {
+  for (const { Name, Labels } of (await manager.replica()).Nodes?.Put ?? []) {
+    const labels = {
+      'skein.floating-ip': `${world.floatingAddress(Name)}/24`,
+      ...(!world.isPairOnly && { 'skein.site': siteOf(Name), 'skein.manager': 'candidate' }),
+    }
+    const flags = Object.entries(labels)
+      .filter(([key]) => !(key in Labels))
+      .flatMap(([key, value]) => ['--label-add', `${key}=${value}`])
+    if (flags.length > 0) await world.attempt(manager, 'node', 'update', Name, ...flags)
+  }
+}
+
 export async function activateNodes(world: World, manager: Machine): Promise<void> {
   const { stdout } = await world.ask(manager, 'node', 'ls', '--format', '{{.ID}} {{.Availability}}')
   for (const [id] of stdout.matchAll(/^\S+(?= Drain$)/gm)) {
@@ -183,7 +205,8 @@ export async function admit(world: World, manager: Machine, machine: Machine): P
   const token = await world.ask(manager, 'swarm', 'join-token', '--quiet', role)
   if (earlier.code !== 0 || token.code !== 0) return
   for (const [id] of earlier.stdout.matchAll(/\S+/g)) {
-    if (role === 'manager' && !(await world.attempt(manager, 'node', 'demote', id))) return
+    // Any node may have become a manager.
+    if (!(await world.attempt(manager, 'node', 'demote', id))) return
     if (!(await world.attempt(manager, 'node', 'rm', '--force', id))) return
   }
   const address = manager.daemon.options.listenAddress

@@ -10,18 +10,16 @@ import { fetchText } from '../harness/http.ts'
 import type { Machine } from '../harness/machine.ts'
 import { untilNewCopy } from '../harness/pairs.ts'
 import { readText, type Container } from '../harness/processes.ts'
-import { whileWriting } from './clients.ts'
+import { STEP_TIMEOUT_MS, untilWritten, whileWriting } from './clients.ts'
 import { inject, recover } from './faults.ts'
-import { eventually, heal } from './healing.ts'
-import { requireNone } from './monitor.ts'
+import { heal } from './healing.ts'
 import type { Roles } from './pair.ts'
 import { MANAGERS, type DrillKind, type FaultKind } from './plan.ts'
 import { describeRows } from './rows.ts'
+import { eventually, requireNone } from './violations.ts'
 import { PAIRED, TAKEOVER_DELAY_MS } from './workloads.ts'
-import { FLOATING_ADDRESS, type World } from './world.ts'
+import type { World } from './world.ts'
 
-/** Shorter than a standby's wait for a partner that it believes to be up. */
-const STEP_TIMEOUT_MS = 90_000
 /** Outlasts the takeover delay, and the time until the leader marks a node as down. */
 const RESTRAINT_MS = TAKEOVER_DELAY_MS + 12_000
 const POLL_MS = 500
@@ -36,7 +34,8 @@ const DRILLS: Readonly<Record<DrillKind, Drill>> = {
   async 'cut-primary'(world, roles) {
     await expectTakeover(world, roles, 'cut-power')
     await step(world, 'the floating address leads to the standby', async () => {
-      const answer = await fetchText(FLOATING_ADDRESS, world.pair.rows.workload.port ?? 0)
+      const address = world.floatingAddress(roles.standby.name)
+      const answer = await fetchText(address, world.pair.rows.workload.port ?? 0)
       return answer === PAIRED ? [] : [answer]
     })
     return useMost(world, roles.standby)
@@ -140,7 +139,7 @@ export async function runDrill(world: World, kind: DrillKind, random: Random): P
   world.counts.drills += 1
 }
 
-async function recoverAll(world: World): Promise<void> {
+export async function recoverAll(world: World): Promise<void> {
   for (const machine of world.machines) await recover(machine, world)
 }
 
@@ -151,7 +150,7 @@ async function isolateOtherManagers(world: World, { primary, standby }: Roles): 
 }
 
 /** Writes a row just before the fault and another after the takeover, so that the data diverges. */
-async function expectTakeover(world: World, roles: Roles, fault: FaultKind): Promise<void> {
+export async function expectTakeover(world: World, roles: Roles, fault: FaultKind): Promise<void> {
   const { pair } = world
   const copied = await untilCopied(world, roles)
   await write(world, roles.primary)
@@ -166,7 +165,7 @@ async function expectTakeover(world: World, roles: Roles, fault: FaultKind): Pro
 }
 
 /** Writes to a machine until its branch has clearly been used most, and returns that machine. */
-async function useMost(world: World, machine: Machine): Promise<Machine> {
+export async function useMost(world: World, machine: Machine): Promise<Machine> {
   const { rows } = world.pair
   const others = world.pair.members().filter((member) => member !== machine)
   const theirs = new Set(others.flatMap((other) => [...rows.on(other)]))
@@ -196,10 +195,8 @@ async function untilCopied(world: World, { primary, standby }: Roles): Promise<S
   return written
 }
 
-function write(world: World, through: Machine): Promise<void> {
-  return step(world, 'the service answers while a live node has the newest data', async () =>
-    (await world.pair.rows.write(through)) ? [] : [`writes through ${through.name} fail`],
-  )
+function write(world: World, through: Machine): Promise<number> {
+  return untilWritten(world, world.pair.rows, through)
 }
 
 function requireRows(

@@ -7,21 +7,27 @@ import { seededRandom } from '../../src/base/random.ts'
 import type { Machine } from '../harness/machine.ts'
 import type { TestBuild } from '../harness/test-builds.ts'
 import { whileRepeating, whileWriting } from './clients.ts'
-import { COMMANDS, admit, create, createMarker } from './commands.ts'
+import { runFeatureDrill } from './combined/drills.ts'
+import { servicesOf } from './combined/gated-stack.ts'
+import { enableReplacement } from './combined/managers.ts'
+import { COMMANDS, admit, create, createMarker, labelNodes } from './commands.ts'
 import { runDrill } from './drills.ts'
 import { inject, recover } from './faults.ts'
 import { heal } from './healing.ts'
-import { StatusMonitor, checkPair, checkSafety, requireNone } from './monitor.ts'
+import { StatusMonitor, checkPair, checkSafety } from './monitor.ts'
 import {
   DRILL_KINDS,
+  FEATURE_DRILL_KINDS,
   PAIR_DRILL_KINDS,
-  planDrills,
+  TRANSFERS,
   planPairRun,
+  planRotation,
   planRun,
   type Step,
 } from './plan.ts'
 import { removeEverything } from './removal.ts'
-import { IMAGES, NETWORK, SECRETS } from './workloads.ts'
+import { requireNone } from './violations.ts'
+import { IMAGES, KIOSK, NETWORK, SECRETS, SHOP, TILL } from './workloads.ts'
 import { World } from './world.ts'
 
 const MONITOR_INTERVAL_MS = 4_000
@@ -44,12 +50,17 @@ export async function runFaultTest(
 ): Promise<boolean> {
   const world = new World(options.release, options)
   const monitors = world.machines.map((machine) => new StatusMonitor(world, machine))
-  const checks = [() => checkSafety(world), ...monitors.map((monitor) => () => monitor.check())]
+  const checks = [
+    () => checkSafety(world),
+    () => world.backups.observe(),
+    ...monitors.map((monitor) => () => monitor.check()),
+  ]
   try {
     const work = whileRepeating([() => checkPair(world)], PAIR_INTERVAL_MS, runPlan(world, options))
     await Promise.race([whileRepeating(checks, MONITOR_INTERVAL_MS, work), interrupted])
     checkSafety(world)
     world.note(`passed: ${summarise(world)}`)
+    if (!options.isPairOnly) for (const line of world.tally.lines()) world.note(`  ${line}`)
     return true
   } catch (error) {
     world.note(errorText(error))
@@ -71,10 +82,14 @@ async function runPlan(
   const drills = isPairOnly ? PAIR_DRILL_KINDS : DRILL_KINDS
   for (const [index, steps] of rounds.entries()) {
     world.note(`== round ${index + 1} of ${rounds.length}`)
+    const rotate = <K extends string>(kinds: readonly K[]): K[] =>
+      isPairOnly ? [] : planRotation([kinds], seed, index)
+    for (const transfer of rotate(TRANSFERS)) await world.largeVolumes.outgrow(transfer)
     await whileWriting(world, { databases: world.databases, random }, runSteps(world, steps))
     world.note('== healing')
     await heal(world)
-    for (const kind of planDrills(drills, seed, index)) await runDrill(world, kind, random)
+    for (const kind of rotate(FEATURE_DRILL_KINDS)) await runFeatureDrill(world, kind, random)
+    for (const kind of planRotation(drills, seed, index)) await runDrill(world, kind, random)
   }
   const empty = world.databases.filter(({ acknowledged }) => acknowledged.size === 0)
   requireNone(
@@ -88,6 +103,7 @@ async function runPlan(
 async function setUp(world: World): Promise<void> {
   const manager = world.machine(0)
   world.hosts.attachSandbox()
+  await world.startLog.listen()
   for (const [index, tag] of IMAGES.entries()) {
     const content = seededRandom(index).bytes(IMAGE_CONTENT_BYTES)
     await makeDemoImage({ output: world.path(tag), tag, content })
@@ -100,6 +116,9 @@ async function setUp(world: World): Promise<void> {
   writeFileSync(world.path('secret'), world.newValue())
   for (const name of SECRETS)
     await world.must(manager, 'secret', 'create', name, world.path('secret'))
+  await labelNodes(world, manager)
+  if (!world.isPairOnly) await enableReplacement(world, manager)
+  for (const feature of world.features) await feature.setUp?.(manager)
   for (const { name } of world.workloads) await create(world, manager, name)
   await heal(world)
 }
@@ -144,10 +163,16 @@ function summarise({ counts, databases, expectations, copies, pair }: World): st
 
 /** Writes each node's view of the swarm next to its log. */
 async function saveState(world: World): Promise<void> {
-  const names = world.workloads.map(({ name }) => name)
+  const stacks = [SHOP, KIOSK].flatMap(servicesOf)
+  const names = [...[...world.workloads, TILL].map(({ name }) => name), ...stacks]
   const local = ['status', 'info', 'volume ls', 'node floating-ips']
   const swarm = [
-    ...['node ls', 'volume ls --all-nodes', 'swarm upgrade --status'],
+    ...[
+      'node ls',
+      'volume ls --all-nodes',
+      'swarm upgrade --status',
+      `bundle status ${KIOSK.name}`,
+    ],
     ...names.flatMap((name) => [`service ps --no-trunc ${name}`, `explain ${name}`]),
   ]
   for (const [index, machine] of world.machines.filter(({ isUp }) => isUp).entries()) {

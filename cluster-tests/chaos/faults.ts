@@ -2,7 +2,7 @@
 import { rmSync } from 'node:fs'
 import { seededRandom, type Random } from '../../src/base/random.ts'
 import type { Machine } from '../harness/machine.ts'
-import { pick, type FaultKind } from './plan.ts'
+import { pick, siteOf, type FaultKind } from './plan.ts'
 import { listDirectory, signalAll } from '../harness/processes.ts'
 import type { World } from './world.ts'
 
@@ -29,6 +29,11 @@ const FAULTS: Readonly<Record<FaultKind, Fault>> = {
   'cut-off-two'(machine, world, random) {
     const site = [machine.index, pick(random, except(world, machine.index))]
     separate(machine, world, site, except(world, ...site))
+  },
+  'cut-off-site'(machine, world) {
+    const site = world.machines.filter(({ name }) => siteOf(name) === siteOf(machine.name))
+    const nodes = site.map(({ index }) => index)
+    separate(machine, world, nodes, except(world, ...nodes))
   },
   'fill-disk': ({ disk }) => disk.fill(),
   'fill-disk-and-kill-containers'(machine) {

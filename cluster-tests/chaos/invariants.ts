@@ -1,12 +1,13 @@
 /** Compares what Skein says with what is really there. Each check lists its discrepancies. */
 import { isDeepStrictEqual } from 'node:util'
 import type { ChangeFrame } from '../../src/api/changes/change-json.ts'
-import { errorText } from '../../src/base/errors.ts'
+import { errorText, hasErrno } from '../../src/base/errors.ts'
 import { fetchText } from '../harness/http.ts'
 import type { Machine } from '../harness/machine.ts'
 import { listContainers, readText } from '../harness/processes.ts'
 import { describeRows } from './rows.ts'
-import { FLOATING_ADDRESS, type World } from './world.ts'
+import { TILL } from './workloads.ts'
+import type { World } from './world.ts'
 
 /** A daemon stops cleanly in order to start another release. */
 export function unexpectedExits({ machines, hasRollout }: World): string[] {
@@ -37,6 +38,7 @@ export async function compareWithReality(world: World, replica: ChangeFrame): Pr
   const members = world.machines.filter(({ name }) => names.has(name))
   const checks = [
     ...members.map((machine) => checkPorts(machine.daemon.host, replica)),
+    ...members.map((machine) => checkHostPort(world, machine)),
     ...members.slice(0, 1).map((machine) => checkRows(world, machine, replica)),
   ]
   return [
@@ -80,33 +82,53 @@ function checkCounts({ Nodes, Services }: ChangeFrame): string[] {
 /** Sends as many requests as there are replicas, so that a stale backend gets one. */
 async function checkPorts(host: string, { Services }: ChangeFrame): Promise<string[]> {
   const checks = (Services?.Put ?? []).flatMap(({ Name, Ports, DesiredTasks }) =>
-    Ports.map(async ({ Published }) => {
-      for (let count = 0; count <= DesiredTasks; count += 1) {
-        const answer = await fetchText(host, Published).catch(errorText)
-        if (answer !== Name) return `${Name} does not answer on ${host}: ${answer}`
-      }
-      return []
-    }),
+    Ports.filter(({ Mode }) => Mode === 'ingress' && DesiredTasks > 0).map(
+      async ({ Published }) => {
+        for (let count = 0; count <= DesiredTasks; count += 1) {
+          const answer = await fetchText(host, Published).catch(errorText)
+          if (answer !== Name) return `${Name} does not answer on ${host}: ${answer}`
+        }
+        return []
+      },
+    ),
   )
   return (await Promise.all(checks)).flat()
 }
 
-export function holdsFloatingAddress({ hosts }: World, { index }: Machine): boolean {
-  return hosts.run(index, 'ip', 'address').includes(` ${FLOATING_ADDRESS}/`)
+/** A port in host mode must lead to the node's own task, and be closed on a node without one. */
+async function checkHostPort(world: World, machine: Machine): Promise<string[]> {
+  const hasTask = machine.containers().some(({ env }) => env.get('SERVICE') === TILL.name)
+  const answer = await fetchText(machine.daemon.host, TILL.port, undefined, '/node').catch(
+    (error: unknown) => (hasErrno(error, 'ECONNREFUSED') ? 'closed' : errorText(error)),
+  )
+  const expected = hasTask ? machine.name : 'closed'
+  if (answer !== expected) return [`the host port of ${machine.name}: ${answer}, not ${expected}`]
+  world.tally.add('host ports', hasTask ? 'found open' : 'found closed')
+  return []
 }
 
-export async function checkFloatingAddress(world: World, replica: ChangeFrame): Promise<string[]> {
-  const holders = world.machines.filter((machine) => holdsFloatingAddress(world, machine))
-  if (holders.length === 1) return checkPorts(FLOATING_ADDRESS, replica)
-  return [
-    `the floating address is on ${holders.map(({ name }) => name).join(' and ') || 'no node'}`,
-  ]
+export function holdsFloatingAddress(world: World, { index, name }: Machine): boolean {
+  return world.hosts.run(index, 'ip', 'address').includes(` ${world.floatingAddress(name)}/`)
+}
+
+export async function checkFloatingAddresses(
+  world: World,
+  replica: ChangeFrame,
+): Promise<string[]> {
+  const sites = Map.groupBy(world.machines, ({ name }) => world.floatingAddress(name))
+  const checks = [...sites].map(async ([address, machines]) => {
+    const holders = machines.filter((machine) => holdsFloatingAddress(world, machine))
+    if (holders.length === 1) return checkPorts(address, replica)
+    return [`${address} is on ${holders.map(({ name }) => name).join(' and ') || 'no node'}`]
+  })
+  return (await Promise.all(checks)).flat()
 }
 
 async function checkRows(world: World, machine: Machine, replica: ChangeFrame): Promise<string[]> {
   const checks = world.databases.map(async (rows) => {
     const { name } = rows.workload
-    if (replica.Services?.Put?.some(({ Name }) => Name === name) !== true) return []
+    const service = replica.Services?.Put?.find(({ Name }) => Name === name)
+    if (service === undefined || service.DesiredTasks === 0) return []
     try {
       const missing = await rows.missing(machine)
       return missing.size === 0 ? [] : `${name} has lost data: ${describeRows(missing)}`

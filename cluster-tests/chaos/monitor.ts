@@ -1,8 +1,12 @@
 /** Checks the invariants that must hold at all times, even during faults. */
 import type { Problem } from '../../src/api/problems/problem.ts'
+import { skippedGates } from './combined/gated-stack.ts'
+import { escapedCanaries, movedSlots } from './combined/till.ts'
 import { checkTasks, compareWithReality, overlaps, unexpectedExits } from './invariants.ts'
 import type { Machine } from '../harness/machine.ts'
-import { Violation, type World } from './world.ts'
+import { Violation, requireNone } from './violations.ts'
+import { KIOSK, SHOP } from './workloads.ts'
+import type { World } from './world.ts'
 
 /** How long a green status may lag behind a fault. A lost node is marked down after 10 s. */
 const DETECTION_MS = 30_000
@@ -11,13 +15,17 @@ export function isUnintended({ Intended }: Problem): boolean {
   return Intended !== true
 }
 
-export function requireNone(invariant: string, discrepancies: readonly string[]): void {
-  if (discrepancies.length > 0) throw new Violation(invariant, discrepancies)
-}
-
 export function checkSafety(world: World): void {
   requireNone('no daemon exits by itself', unexpectedExits(world))
   requireNone('"single" never overlaps', overlaps(world))
+  const { starts } = world.startLog
+  for (const stack of [SHOP, KIOSK])
+    requireNone('no service passes a closed gate', skippedGates(stack, starts))
+  requireNone(
+    'only a promoted version leaves its site',
+    escapedCanaries(starts, world.till.promoted),
+  )
+  requireNone('a slot stays at its site', movedSlots(starts))
 }
 
 export function checkPair({ pair, disturbances }: World): void {

@@ -4,11 +4,14 @@ import {
   COMMAND_WEIGHTS,
   DRILL_KINDS,
   FAULT_WEIGHTS,
+  FEATURE_COMMAND_KINDS,
+  FEATURE_DRILL_KINDS,
   PAIR_COMMAND_WEIGHTS,
   PAIR_DRILL_KINDS,
   PAIR_FAULT_WEIGHTS,
-  planDrills,
+  TRANSFERS,
   planPairRun,
+  planRotation,
   planRun,
 } from './plan.ts'
 
@@ -29,14 +32,32 @@ test('the first ten seeds use every command and every fault', (t) => {
   const kinds = plans(10)
     .flat(2)
     .flatMap((step) => ('kind' in step ? step.kind : []))
-  t.deepEqual(
-    [...new Set<string>(kinds)].toSorted(),
-    Object.keys({ ...COMMAND_WEIGHTS, ...PAIR_COMMAND_WEIGHTS, ...FAULT_WEIGHTS }).toSorted(),
-  )
+  const weighted = Object.keys({ ...COMMAND_WEIGHTS, ...PAIR_COMMAND_WEIGHTS, ...FAULT_WEIGHTS })
+  const all = new Set([...weighted, ...FEATURE_COMMAND_KINDS.flat()])
+  t.deepEqual(all.symmetricDifference(new Set(kinds)), new Set())
+})
+
+test('each of the first ten seeds has every command, drill and full disk of the features', (t) => {
+  for (const [index, rounds] of plans(10).entries()) {
+    const planned = rounds.flatMap((steps, round) => [
+      ...steps.flatMap((step) => ('kind' in step ? step.kind : [])),
+      ...planRotation([FEATURE_DRILL_KINDS, TRANSFERS], index + 1, round),
+    ])
+    const wanted = new Set([...FEATURE_COMMAND_KINDS.flat(), ...FEATURE_DRILL_KINDS, ...TRANSFERS])
+    t.deepEqual(wanted.difference(new Set(planned)), new Set())
+  }
+})
+
+test('a round scales the sites, starts one canary and decides on it, in that order', (t) => {
+  for (const steps of plans(50).flat()) {
+    const kinds = steps.flatMap((step) => ('kind' in step ? step.kind : []))
+    const ordered = kinds.filter((kind) => /canary|sites/.test(kind))
+    t.regex(ordered.join(' '), /^scale-sites \S+ decide-canary$/)
+  }
 })
 
 test('a run of 30 faults has every drill', (t) => {
-  const drills = planRun(7, 30).flatMap((_, round) => planDrills(DRILL_KINDS, 7, round))
+  const drills = planRun(7, 30).flatMap((_, round) => planRotation(DRILL_KINDS, 7, round))
   t.deepEqual([...new Set(drills)].toSorted(), DRILL_KINDS.flat().toSorted())
 })
 
@@ -45,7 +66,7 @@ test('a run of 100 faults on two machines has every fault and every drill', (t) 
   const faults = rounds.flat().flatMap((step) => (step.type === 'fault' ? step.kind : []))
   t.is(faults.length, 100)
   t.deepEqual([...new Set<string>(faults)].toSorted(), Object.keys(PAIR_FAULT_WEIGHTS).toSorted())
-  const drills = rounds.flatMap((_, round) => planDrills(PAIR_DRILL_KINDS, 1, round))
+  const drills = rounds.flatMap((_, round) => planRotation(PAIR_DRILL_KINDS, 1, round))
   t.deepEqual([...new Set(drills)].toSorted(), PAIR_DRILL_KINDS.flat().toSorted())
 })
 

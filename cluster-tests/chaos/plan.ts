@@ -11,6 +11,14 @@ export const WORKERS = [3, 4]
 export const NODES = [...MANAGERS, ...WORKERS]
 export const PAIR_NODES = MANAGERS.slice(0, 2)
 
+/** Each site has a manager and a worker, and the second one also has the third manager. */
+export const SITES = ['north', 'south'] as const
+export const [CANARY_SITE] = SITES
+
+export function siteOf(node: string): (typeof SITES)[number] {
+  return node === 'n1' || node === 'n4' ? 'north' : 'south'
+}
+
 export const FAULT_WEIGHTS = {
   'kill-daemon': 3,
   'kill-containers': 2,
@@ -65,6 +73,27 @@ export const PAIR_COMMAND_WEIGHTS = {
   'take-over': 5,
 } as const
 
+/** A round has one command from each list, in this order. */
+export const FEATURE_COMMAND_KINDS = [
+  ['scale-sites'],
+  ['canary-to-promote', 'canary-to-abort', 'broken-canary', 'canary-to-promote'],
+  ['publish', 'publish', 'publish-broken'],
+  ['deploy', 'broken-migration', 'abandon-deployment', 'deploy', 'deploy'],
+  ['decide-canary'],
+] as const
+
+/** A round begins with one of these running out of disk space. */
+export const TRANSFERS = ['move', 'copy', 'standby', 'backup'] as const
+
+/** One of these follows each round, before the drills of the pair. */
+export const FEATURE_DRILL_KINDS = [
+  'keep-large-volume',
+  'restore',
+  'update-offline-site',
+  'restore',
+  'lose-two-managers',
+] as const
+
 /** The drills in which a takeover could cost more data than the fault. */
 const DATA_DRILLS = [
   'kill-primary-daemon',
@@ -87,8 +116,16 @@ export const PAIR_DRILL_KINDS = [
 ] as const
 
 export type DrillKind = (typeof DRILL_KINDS)[number][number]
-export type FaultKind = keyof typeof FAULT_WEIGHTS | keyof typeof PAIR_FAULT_WEIGHTS
-export type CommandKind = keyof typeof COMMAND_WEIGHTS | keyof typeof PAIR_COMMAND_WEIGHTS
+export type FeatureDrillKind = (typeof FEATURE_DRILL_KINDS)[number]
+export type Transfer = (typeof TRANSFERS)[number]
+export type FaultKind =
+  | keyof typeof FAULT_WEIGHTS
+  | keyof typeof PAIR_FAULT_WEIGHTS
+  | 'cut-off-site'
+export type CommandKind =
+  | keyof typeof COMMAND_WEIGHTS
+  | keyof typeof PAIR_COMMAND_WEIGHTS
+  | (typeof FEATURE_COMMAND_KINDS)[number][number]
 
 /** A step makes its further choices from its own `seed`. A command's node is a manager. */
 export type Step =
@@ -129,9 +166,14 @@ export function planRun(seed: number, faults: number): Step[][] {
   const releaseRound = seededRandom(seed + 1).integer(rounds)
   // Another one lets the pair's commands change without affecting the seeds in `bugs.ts`.
   const pairRandom = seededRandom(seed + 2 ** 30)
+  const featureRandom = seededRandom(seed + 2 ** 29)
   return Array.from({ length: rounds }, (_, round) => {
     const general = planRound(random, Math.min(FAULTS_PER_ROUND, faults - round * FAULTS_PER_ROUND))
-    const steps = general.flatMap((step) => [...planPairCommand(pairRandom, step), step])
+    const steps = addCommands(
+      general.flatMap((step) => [...planPairCommand(pairRandom, step), step]),
+      planRotation(FEATURE_COMMAND_KINDS, seed, round),
+      featureRandom,
+    )
     if (round === releaseRound) steps.unshift({ type: 'command', kind: 'release', node: 0, seed })
     return steps
   })
@@ -145,13 +187,29 @@ export function planPairRun(seed: number, faults: number): Step[][] {
   )
 }
 
-/** The drills rotate, so that five rounds include them all. */
-export function planDrills(
-  lists: readonly (readonly DrillKind[])[],
+/** Takes one entry from each list in turn, so that five rounds include them all. */
+export function planRotation<L extends readonly (readonly string[])[]>(
+  lists: L,
   seed: number,
   round: number,
-): DrillKind[] {
+): L[number][number][] {
   return lists.flatMap((kinds) => kinds[(seed + round) % kinds.length] ?? [])
+}
+
+/** Puts each command next to a random other one, whose manager has no fault at that point. */
+function addCommands(
+  steps: readonly Step[],
+  kinds: readonly CommandKind[],
+  random: Random,
+): Step[] {
+  const commands = [...steps.keys()].filter((index) => steps[index]?.type === 'command')
+  const places = kinds.map(() => pick(random, commands)).toSorted((a, b) => a - b)
+  return steps.flatMap((step, index): Step[] => {
+    if (step.type !== 'command') return [step]
+    const added = kinds.filter((_, position) => places[position] === index)
+    const { type, node } = step
+    return [step, ...added.map((kind) => ({ type, kind, node, seed: random.integer(2 ** 31) }))]
+  })
 }
 
 function planPairCommand(random: Random, next: Step): Step[] {

@@ -1,20 +1,20 @@
 /** Removes everything that the test has created, and checks that nothing is left. */
 import { SKEIN, run } from '../../scripts/daemon-process.ts'
 import { fetchText } from '../harness/http.ts'
-import { eventually } from './healing.ts'
 import { holdsFloatingAddress } from './invariants.ts'
 import type { Machine } from '../harness/machine.ts'
-import { requireNone } from './monitor.ts'
 import { storedPairs } from './pair.ts'
 import { cgroupsOf, listDirectory, readText } from '../harness/processes.ts'
-import { NETWORK, SECRETS, STACK, WORKLOADS } from './workloads.ts'
-import { FLOATING_ADDRESS, type World } from './world.ts'
+import { eventually, requireNone } from './violations.ts'
+import { KIOSK, NETWORK, SECRETS, SHOP, TILL, WORKLOADS } from './workloads.ts'
+import type { World } from './world.ts'
 
 const INVARIANT = 'nothing is left after removal'
-const PORTS = [STACK.port, ...WORKLOADS.flatMap(({ port }) => port ?? [])]
+const PORTS = [SHOP, KIOSK, TILL, ...WORKLOADS].flatMap(({ port }) => port ?? [])
 
 export async function removeEverything(world: World): Promise<void> {
   const manager = world.machine(0)
+  if (!world.isPairOnly) await world.must(manager, 'bundle', 'unfollow', KIOSK.name)
   const services = (await manager.replica()).Services?.Put ?? []
   await world.must(manager, 'service', 'rm', ...services.map(({ Name }) => Name))
   await eventually(world, INVARIANT, async () => [
@@ -82,7 +82,7 @@ async function purge(world: World, machine: Machine): Promise<void> {
         .map((pid) => readText(`/proc/${pid}/comm`).trim())
         .filter((name) => name !== 'sleep'),
       link: lines('ip', '-brief', 'link').filter((line) => /^s[kv]/.test(line)),
-      address: holdsFloatingAddress(world, machine) ? [FLOATING_ADDRESS] : [],
+      address: holdsFloatingAddress(world, machine) ? [world.floatingAddress(machine.name)] : [],
       rule: lines('ip', 'rule').filter((line) => !/^(?:0|3276[67]):/.test(line)),
       nftables: lines('nft', 'list', 'tables'),
     })

@@ -34,17 +34,22 @@ export class Rows {
     await Promise.all(this.#writes.splice(0))
   }
 
-  /** Tries to write one row through a node's published port. Returns whether it was stored. */
-  async write(through: Machine): Promise<boolean> {
+  /** Tries to write one row through a node's published port. Returns it if it was stored. */
+  async write(through: Machine): Promise<number | undefined> {
     const row = this.#next++
     const [answer] = await Promise.allSettled([this.#get(through, `/cgi-bin/put?${row}`)])
-    if (answer.status === 'rejected' || answer.value !== 'stored') return false
+    if (answer.status === 'rejected' || answer.value !== 'stored') return undefined
     this.acknowledged.set(row, performance.now())
-    return true
+    return row
   }
 
   expected(): Set<number> {
     return new Set(this.acknowledged.keys()).difference(this.#accepted)
+  }
+
+  expectedBefore(timeMs: number): Set<number> {
+    const earlier = [...this.acknowledged].filter(([, acknowledgedMs]) => acknowledgedMs < timeMs)
+    return this.expected().intersection(new Map(earlier))
   }
 
   /** Returns when these rows were acknowledged, leaving out those that never were. */

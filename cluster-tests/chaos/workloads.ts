@@ -1,4 +1,5 @@
 /** The services that run during a chaos test. Each tells a client what it really is and has. */
+import { backupLabels } from '../harness/backups.ts'
 
 export interface Workload {
   readonly name: string
@@ -13,30 +14,47 @@ export interface Workload {
   readonly script?: string
 }
 
+export interface Stack {
+  readonly name: string
+  readonly port: number
+}
+
+export const LAN = '172.31.90'
+/** The address of the test itself, which no partition cuts off. */
+export const SANDBOX_ADDRESS = `${LAN}.254`
+
 export const IMAGES = ['hello:1', 'hello:2', 'hello:3'] as const
 export const SECRETS = ['cert', 'key']
 export const NETWORK = 'backend'
 export const JOB = 'report'
 export const PAIRED = 'paired'
 export const TAKEOVER_DELAY_MS = 3_000
-export const STACK = { name: 'shop', service: 'shop_app', port: 8090 }
+export const BACKED_UP = 'pinned'
+/** The name that `backupLabels` refers to. */
+export const REPOSITORY_SECRET = 'repository'
+export const TILL = { name: 'till', port: 8086 }
+/** A client deploys the first of these stacks, and the second comes from a channel. */
+export const SHOP: Stack = { name: 'shop', port: 8090 }
+export const KIOSK: Stack = { name: 'kiosk', port: 8091 }
 
 /** Lets the test recognise a container's process. */
 export const IDENTITY = [
   'SERVICE={{.Service.Name}}',
   'TASK={{.Task.ID}}',
   'NODE={{.Node.Hostname}}',
+  'SLOT={{.Task.Slot}}',
 ]
 
 /**
- * Serves the service's name at `/` and its rows at `/rows`. `/cgi-bin/put?N` answers `stored` once
- * row N is on the disk. The brackets reveal a row that was only partly written. The files are
- * in `/dev` because that is in memory, so the server also starts on a full disk.
+ * Serves the service's name at `/`, its node's at `/node` and its rows at `/rows`. `/cgi-bin/put?N`
+ * answers `stored` once row N is on the disk. The brackets reveal a row that was only partly
+ * written. The files are in `/dev` because that is in memory, so the server starts on a full disk.
  */
 export const SERVER = `[ -z "$BROKEN" ] || exit 1
 [ ! -e /run/secrets/key ] || cmp /run/secrets/cert /run/secrets/key || exit 2
 mkdir -p /dev/www/cgi-bin && cd /dev/www || exit 3
 echo "$SERVICE" >index.html
+echo "$NODE" >node
 ln -s /data/rows rows
 echo '#!/bin/sh
 printf "Content-Type: text/plain\\r\\n\\r\\n"
@@ -58,10 +76,15 @@ export const WORKLOADS: readonly Workload[] = [
   },
   { name: 'agent', port: 8081, flags: ['--mode', 'global'] },
   {
-    name: 'pinned',
+    name: BACKED_UP,
     port: 8082,
     loss: 'never',
-    flags: [...volume('pinned'), ...labels('skein.volumes=pin')],
+    flags: [
+      ...volume(BACKED_UP),
+      ...backupLabels('*/30 * * * * *'),
+      // No snapshot may expire before the test has had the chance to restore it.
+      ...labels('skein.volumes=pin', 'skein.backup.keep=1000'),
+    ],
   },
   {
     name: 'moving',
@@ -101,19 +124,4 @@ export function createCommand({ name, port, flags, script = SERVER }: Workload):
     ...IDENTITY.flatMap((variable) => ['--env', variable]),
     ...[IMAGES[0], 'sh', '-c', script],
   ]
-}
-
-/** The app starts only if the local file `version` has travelled with the same deployment. */
-export function stackFile(image: string, version: string): string {
-  const script = `[ "$(cat /version)" = "$VERSION" ] || exit 4\n${SERVER}`
-  const app = {
-    image,
-    command: ['sh', '-c', script.replaceAll('$', () => '$$')],
-    volumes: ['./version:/version'],
-    'x-skein-templates': true,
-    environment: [...IDENTITY, `VERSION=${version}`],
-    ports: [`${STACK.port}:80`],
-    deploy: { restart_policy: { delay: '1s' }, update_config: { order: 'start-first' } },
-  }
-  return JSON.stringify({ name: STACK.name, services: { app } })
 }

@@ -3,33 +3,35 @@ import assert from 'node:assert/strict'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { SKEIN, run, type CommandResult } from '../../scripts/daemon-process.ts'
+import { defined } from '../../src/base/assert.ts'
 import { Copies } from '../harness/copies.ts'
 import { TestHosts } from '../harness/hosts.ts'
 import { launchedProgram } from '../harness/launched-program.ts'
 import type { TestBuild } from '../harness/test-builds.ts'
+import { Backups } from './combined/backups.ts'
+import { Channel } from './combined/channel.ts'
+import { Deployments } from './combined/deployments.ts'
+import type { Feature } from './combined/feature.ts'
+import { LargeVolumes } from './combined/large-volumes.ts'
+import { StartLog } from './combined/start-log.ts'
+import { Till } from './combined/till.ts'
 import { Disturbances } from './disturbances.ts'
 import { Expectations } from './expectations.ts'
 import { Machine } from '../harness/machine.ts'
+import { KNOWN_FAILURES, type KnownFailure } from './known-failures.ts'
 import { Pair } from './pair.ts'
-import { NODES, PAIR_NODES } from './plan.ts'
+import { NODES, PAIR_NODES, SITES, siteOf } from './plan.ts'
 import { Rows } from './rows.ts'
-import { PAIRED, WORKLOADS, type Workload } from './workloads.ts'
-
-const LAN = '172.31.90'
-export const FLOATING_ADDRESS = `${LAN}.50`
+import { Tally } from './tally.ts'
+import { Violation } from './violations.ts'
+import { LAN, PAIRED, WORKLOADS, type Workload } from './workloads.ts'
 
 /** `run` multiplies its timeouts by three. */
 const COMMAND_TIMEOUT_MS = 6_000
 const SLOW_COMMAND_TIMEOUT_MS = 60_000
-const SLOW_COMMANDS = /^(?:trust|swarm (?:init|upgrade)|task take-over)/
+const SLOW_COMMANDS =
+  /^(?:trust|swarm (?:init|upgrade)|task take-over|deploy|bundle (?:apply|check)|volume restore)/
 const HISTORY_TEXT_MAX = 200
-
-/** Skein has broken a promise. Any other error means that the test could not continue. */
-export class Violation extends Error {
-  constructor(invariant: string, details: readonly string[]) {
-    super([`violated: ${invariant}`, ...details].join('\n  '))
-  }
-}
 
 export class World {
   readonly hosts: TestHosts
@@ -44,6 +46,16 @@ export class World {
   readonly copies = new Copies(this.path('copies'))
   readonly workloads: readonly Workload[]
   readonly release: TestBuild
+  readonly isPairOnly: boolean
+  readonly startLog = new StartLog()
+  readonly backups: Backups = new Backups(this)
+  readonly deployments: Deployments = new Deployments(this)
+  readonly channel: Channel = new Channel(this)
+  readonly till: Till = new Till(this)
+  readonly largeVolumes: LargeVolumes = new LargeVolumes(this)
+  /** Empty on two machines. */
+  readonly features: readonly Feature[]
+  readonly tally = new Tally()
   /** The IDs of all tasks that were seen running. */
   readonly tasks = new Set<string>()
   readonly counts = { faults: 0, drills: 0, commands: 0, acknowledged: 0, greenStatuses: 0 }
@@ -58,6 +70,9 @@ export class World {
 
   constructor(release: TestBuild, { isPairOnly }: { readonly isPairOnly: boolean }) {
     this.release = release
+    this.isPairOnly = isPairOnly
+    const { backups, deployments, channel, till, largeVolumes } = this
+    this.features = isPairOnly ? [] : [backups, deployments, channel, till, largeVolumes]
     const nodes = isPairOnly ? PAIR_NODES : NODES
     this.hosts = new TestHosts('skt-c', LAN, nodes.length)
     this.machines = nodes.map((index) => {
@@ -82,6 +97,25 @@ export class World {
     return machine
   }
 
+  /** Returns the first machine that has a container of the service. */
+  machineOf(service: string): Machine | undefined {
+    return this.machines.find((machine) =>
+      machine.containers().some(({ env }) => env.get('SERVICE') === service),
+    )
+  }
+
+  database(name: string): Rows {
+    return defined(
+      this.databases.find(({ workload }) => workload.name === name),
+      'a database',
+    )
+  }
+
+  /** Each site has its own. */
+  floatingAddress(node: string): string {
+    return `${LAN}.${50 + (this.isPairOnly ? 0 : SITES.indexOf(siteOf(node)))}`
+  }
+
   path(name: string): string {
     return join(tmpdir(), name)
   }
@@ -96,6 +130,11 @@ export class World {
   note(text: string): void {
     assert(!this.hasEnded)
     process.stdout.write(`${new Date().toISOString().slice(11, 21)} ${text}\n`)
+  }
+
+  reportKnownFailure(failure: KnownFailure, evidence: string): void {
+    this.note(`KNOWN FAILURE ${failure}: ${KNOWN_FAILURES[failure]}\n  ${evidence}`)
+    this.tally.add('known failures', failure)
   }
 
   /** Runs the CLI without adding to the history. */
@@ -113,7 +152,8 @@ export class World {
     assert(!this.hasEnded)
     const { code, stderr } = await this.ask(machine, ...args)
     const shown = args.join(' ').replace(/ --(?:restart-delay|token) .*/s, ' …')
-    const outcome = code === 0 ? '' : ` -> exit ${code}: ${shorten(stderr)}`
+    const outcome =
+      code === 0 ? '' : ` -> exit ${code}: ${shorten(stderr.slice(-HISTORY_TEXT_MAX))}`
     this.note(`${machine.name}$ ${shorten(shown)}${outcome}`)
     this.counts.commands += 1
     if (code === 0) this.counts.acknowledged += 1

@@ -35,11 +35,12 @@ export class ChannelServer implements Disposable {
   }
 
   get origin(): string {
-    return `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`
+    const { address, port } = this.#server.address() as AddressInfo
+    return `http://${address}:${port}`
   }
 
-  async start(): Promise<this> {
-    await once(this.#server.listen(0, '127.0.0.1'), 'listening')
+  async start(address = '127.0.0.1'): Promise<this> {
+    await once(this.#server.listen(0, address), 'listening')
     return this
   }
 

@@ -3,7 +3,7 @@
  * as a real power failure would.
  */
 import { execFileSync, spawnSync } from 'node:child_process'
-import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync } from 'node:fs'
+import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync, statfsSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { until } from '../../scripts/daemon-process.ts'
@@ -59,6 +59,15 @@ export class PowerDisk implements Disposable {
     // fallocate fails once the disk is full, and keeps what it has allocated until then.
     spawnSync('fallocate', ['--length', String(statSync(this.#file).size), this.#ballast])
     growUntilFull(this.#ballast)
+  }
+
+  /** Uses up the free space except for this much, which includes the file system's reserves. */
+  leave(freeBytes: number): void {
+    this.#assertMounted()
+    this.free()
+    const { bfree, bsize } = statfsSync(this.path)
+    execFileSync('fallocate', ['--length', String(bfree * bsize - freeBytes), this.#ballast])
+    this.sync()
   }
 
   free(): void {

@@ -1,0 +1,15 @@
+/**
+ * The bugs in Skein that the chaos test is known to hit. The run reports each occurrence, recovers
+ * as an operator would, and continues. When you fix one, delete it here, and turn the place that
+ * reports it into a violation.
+ */
+export const KNOWN_FAILURES = {
+  'half-deployed':
+    'a deployment whose client has failed or was cut off stays half done, and status --check passes',
+  'managers-at-one-site':
+    'a site whose manager was replaced during an outage gets no manager back when it returns',
+  'kept-volume-fills-disk':
+    'the volume that a takeover keeps leaves no room for the next copy, so the pair has no standby',
+} as const
+
+export type KnownFailure = keyof typeof KNOWN_FAILURES
