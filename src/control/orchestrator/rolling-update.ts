@@ -218,7 +218,11 @@ function nextSlots(context: UpdateContext, update: UpdateProgress, limit: number
   const hasStuckSlot = update.unsettled
     .values()
     .some((key) => update.slots.get(key)?.state === 'stuck')
-  const queued = update.list(update.queued)
+  // An earlier update may have left a slot down. Updating another one first would make that two.
+  const { down = [], serving = [] } = Object.groupBy(update.list(update.queued), ({ outdated }) =>
+    outdated.some(({ status }) => status.state === 'running') ? 'serving' : 'down',
+  )
+  const queued = [...down, ...serving]
   if (!hasStuckSlot) return queued.slice(0, limit)
   // An update that fits nowhere checks every slot, so slots that are alike share one answer.
   const answers = new Map<SlotKey, boolean>()

@@ -58,8 +58,10 @@ function extendBindings(plan: Plan, service: Service, count: number): void {
  */
 function usedSlots(plan: Plan, service: Service): Map<number, string> {
   const siteOfNode = (nodeId: string): string => siteOf(plan.get('nodes', nodeId))
-  const withData = [service.id, '']
-    .flatMap((serviceId) => plan.store.find('slotVolumes', 'serviceId', serviceId))
+  // The leader may not have released all records of the removed service yet.
+  const withData = plan.store
+    .list('slotVolumes')
+    .filter(({ serviceId }) => serviceId === service.id || !plan.get('services', serviceId))
     .filter(({ id, slot }) => id === slotVolumesId(service.spec.Name, slot))
     .map(({ slot, site, current }) => [slot, site ?? siteOfNode(current.nodeId)] as const)
   const placed = listSlots(plan, service).flatMap(({ number, live }) => {
