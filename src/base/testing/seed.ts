@@ -11,3 +11,5 @@ if (!/^-?\d{1,10}$/.test(text)) {
 
 /** The value of `SKEIN_TEST_SEED`, or the default seed. */
 export const TEST_SEED: number = Number(text)
+
+export const IS_DEFAULT_SEED: boolean = text === DEFAULT_SEED

@@ -7,8 +7,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import { nodeDraft, serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
 import { removeService } from '../commands/commands.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
-import { withContract } from '../testing/partition-events.ts'
-import { withImage, withTemplate } from '../testing/specs.ts'
+import { withContract, withImage, withTemplate } from '../testing/specs.ts'
 
 /** The leader is on `n0`, which runs no tasks. */
 async function startSwarm(format?: number): Promise<FakeSwarm> {

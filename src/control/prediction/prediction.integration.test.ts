@@ -9,7 +9,9 @@ import { createService, updateService } from '../commands/commands.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { checkPredictions, predict } from '../testing/predict.ts'
 import { SECOND_NS, withImage } from '../testing/specs.ts'
-import { anyCreation, anyEvent } from '../testing/world-events.ts'
+import { anyPlainDeployment } from '../testing/world/deployments.ts'
+import { anyEventOf, type Event } from '../testing/world/events.ts'
+import { PLAIN_EVENTS } from '../testing/world/scenario.ts'
 import { PREDICTION_LIMIT_MS, Prediction, type Outcome } from './prediction.ts'
 
 async function startSwarm(nodes: number): Promise<FakeSwarm> {
@@ -33,10 +35,21 @@ function changesOf({ services }: Outcome): string[] {
   )
 }
 
-const REQUESTS = new Set(['create', 'scale', 'image', 'rollback', 'remove', 'node', 'label'])
+const anyCreation = fc
+  .tuple(anyPlainDeployment, fc.constantFrom([], ['skein.volumes=pin']), fc.boolean())
+  .map(([service, labels, hasData]): Event => {
+    const volume = hasData ? `${service.name}-{{.Task.Slot}}` : undefined
+    return ['deploy', { ...service, labels, volume }]
+  })
+const anyEvent = fc.oneof(
+  { weight: 10, arbitrary: anyEventOf(PLAIN_EVENTS) },
+  fc.constantFrom<Event>(['wait', 300], ['wait', 12_000]),
+)
 
 test('a dry run predicts the real plan in random worlds', async (t) => {
-  const anyRequest = anyEvent.filter(({ type }) => REQUESTS.has(type))
+  const onService = anyEventOf(['update', 'scale', 'rollback', 'remove'])
+  const onNode = anyEventOf(['drain', 'pause', 'activate', 'exclude', 'include'])
+  const anyRequest = fc.oneof(anyCreation, onService, onService, onNode, onNode)
   await fc.assert(
     fc.asyncProperty(
       fc.array(anyCreation, { minLength: 1, maxLength: 3 }),

@@ -48,7 +48,7 @@ const NEWER_DATA_WAIT_MS = 86_400_000
 /** The delay before a standby that has ended is replaced, on top of its restart delay. */
 export const REPLACE_AFTER_MS = 30_000
 
-const CONTACT_RETRY_MS = 1_000
+export const CONTACT_RETRY_MS = 1_000
 
 export interface UpkeepContext extends ServiceContext {
   /** Undefined if the service must not have standbys. */

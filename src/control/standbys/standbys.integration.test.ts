@@ -147,7 +147,7 @@ for (const spec of [DB, WEB]) {
     const site = await FakeSite.start(large(spec), 3)
     const { pair, standby } = site
     site.update((current) => withImage(current, 'new:1'))
-    await site.wait(7_000)
+    await site.wait(3_000)
     t.is(site.started[0]?.spec.ContainerSpec.Image, 'new:1')
     t.is(site.standby?.id, standby?.id)
     await site.wait(10_000)
@@ -241,7 +241,7 @@ test('the period of a rollback outlasts its pair, which an old copy prolongs', a
 
 test('a rejected standby fails no update, and is retried before it moves', async (t) => {
   const site = await FakeSite.start(DB, 3)
-  site.node('n2').defect = 'rejected'
+  site.node('n2').defect = 'reject'
   site.update((spec) => withImage(spec, 'new:1'))
   await site.wait(REPLACE_AFTER_MS)
   t.like(site.standby, { nodeId: 'n2', status: { state: 'rejected' } })
@@ -266,10 +266,8 @@ test("scheduled copies leave the standby's node to the pair", async (t) => {
 test('a failed update is rolled back without touching the standby', async (t) => {
   const site = await FakeSite.start({ ...DB, UpdateConfig: { FailureAction: 'rollback' } })
   const id = site.standby?.id
-  site.node('n1').defect = 'failed'
+  site.swarm.behaviours.set('bad:1', 'fail')
   site.update((spec) => withImage(spec, 'bad:1'))
-  await site.wait(7_000)
-  site.node('n1').defect = undefined
   await site.wait(20_000)
   t.is(site.swarm.service(site.id).updateStatus?.state, 'rollback_completed')
   t.is(roles(site), 'n1 runs, n2 stands by')
@@ -286,7 +284,7 @@ test('a service that becomes single loses its standby', async (t) => {
 test('a standby that cannot take over is kept until an operator chooses its data', async (t) => {
   const site = await FakeSite.start(DB, 3)
   const { swarm } = site
-  site.node('n2').copy = undefined
+  for (const side of site.node('n2').sides.values()) side.copyTurn = undefined
   site.remove('n1')
   await site.wait(40_000)
   t.is(roles(site), 'nothing runs, n2 stands by')

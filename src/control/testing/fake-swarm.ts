@@ -75,7 +75,7 @@ export class FakeSwarm implements Proposer {
   readonly rejections: SwarmError[] = []
   /** The node's check before a task starts. It returns fields for the task's status. */
   admit: ((task: Task) => Pick<TaskStatus, 'volumes' | 'missingVolumes' | 'err'>) | undefined
-  /** False if the test brings its own nodes, as `fake-site.ts` does. */
+  /** False if the test brings its own nodes, as `fake-fleet.ts` does. */
   hasAgents = true
   /** Latency of the control plane's proposals. Other writes can be applied in the meantime. */
   latencyMs = 0

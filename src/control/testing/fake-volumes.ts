@@ -32,6 +32,8 @@ export class FakeVolumes {
   /** The number of volumes that have been renamed. */
   keptCount = 0
   readonly #swarm: FakeSwarm
+  /** Expanding the templates at every step would take much of a test's time. */
+  readonly #names = new WeakMap<Task, readonly string[]>()
   /** The paths of the volumes that users have removed since the last report. */
   readonly #removed = new Set<string>()
   /** Path → the report that the store has. */
@@ -43,7 +45,15 @@ export class FakeVolumes {
 
   namesOf(task: Task): readonly string[] {
     if (task.spec.ContainerSpec.Mounts === undefined) return []
-    return volumeNames(this.#swarm.store, task, persistentMounts(task.spec))
+    const names =
+      this.#names.get(task) ?? volumeNames(this.#swarm.store, task, persistentMounts(task.spec))
+    this.#names.set(task, names)
+    return names
+  }
+
+  /** Whether the task's node has a volume under each of its names. */
+  existFor(task: Task): boolean {
+    return this.namesOf(task).every((name) => this.all.has(`${task.nodeId}/${name}`))
   }
 
   /** Opens the task's volumes if it may start. Returns what its status has to say about them. */

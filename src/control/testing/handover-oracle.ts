@@ -4,7 +4,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { features } from '../../store/features.ts'
-import { movesVolumes } from '../../store/specs/service-labels.ts'
+import { DOWNLOAD_FIRST_LABEL, movesVolumes } from '../../store/specs/service-labels.ts'
 import { compareTaskStates, type Task } from '../../store/tables/tasks.ts'
 import { slotKeyOf } from '../indexes/slot-index.ts'
 import { isUsable } from '../orchestrator/slots.ts'
@@ -40,6 +40,7 @@ function isOnlyOutdated({ store }: FakeSwarm, task: Task): boolean {
     template.ContainerSpec.Image !== task.spec.ContainerSpec.Image &&
     isUsable(node) &&
     meetsConstraintExpressions(template.Placement?.Constraints, node) &&
+    Labels?.[DOWNLOAD_FIRST_LABEL] !== 'off' &&
     !movesVolumes(Labels)
   )
 }

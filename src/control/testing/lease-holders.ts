@@ -100,6 +100,12 @@ export class LeaseHolders {
     if (holder !== undefined) holder.task = successor
   }
 
+  /** Like `restart`, for a successor that will call `maybeStart` after its restart delay. */
+  suspend(successor: Task): void {
+    const holder = this.#holders.get(successor.partition?.leaseId ?? '')
+    if (holder !== undefined) Object.assign(holder, { task: successor, isRunning: false })
+  }
+
   /** Stops the copies whose time is up, and sends and delivers the requests that are due. */
   step(): void {
     if (this.#holders.size === 0 && this.#inFlight.length === 0) return

@@ -22,6 +22,7 @@ import { findAbsence, isUnneededSuccessor } from '../returning-nodes.ts'
 import { hostPortKeys, sharesResources } from '../scheduler/node-usage.ts'
 import { isIndependent } from '../scheduler/placement.ts'
 import { pairedSlot } from '../standbys/pair-state.ts'
+import { CONTACT_RETRY_MS } from '../standbys/standby-upkeep.ts'
 import {
   byAge,
   isPending,
@@ -43,13 +44,19 @@ export function watchPlanner(swarm: FakeSwarm): void {
   const { store, clock } = swarm
   let indexedAt = 0
   let idle = { index: 0, atMs: 0 }
+  let silentIds = new Set<string>()
+  let contactMs = -Infinity
   swarm.afterEachStep.push(() => {
+    if (!silentIds.isSubsetOf(swarm.unreachable)) contactMs = clock.monotonicMs()
+    silentIds = new Set(swarm.unreachable)
     const { planner } = swarm.control
     if (planner === undefined) return
     if (indexedAt !== store.index) checkIndexes(store, planner.indexes)
     indexedAt = store.index
     const nowMs = clock.monotonicMs()
     if (planner.hasWork || planner.nextWakeMs <= nowMs || swarm.isProposing) return
+    // The leader polls for contact with a silent node before it retires a standby.
+    if (planner.indexes.standbys.size > 0 && nowMs <= contactMs + CONTACT_RETRY_MS) return
     if (idle.index === store.index && nowMs < idle.atMs + IDLE_CHECK_MS) return
     idle = { index: store.index, atMs: nowMs }
     deepStrictEqual(missedActions(swarm, planner), [], 'the idle planner has missed work')

@@ -6,7 +6,8 @@ import type { ForkedStore } from '../prediction/forked-store.ts'
 import { Prediction, type Outcome } from '../prediction/prediction.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { FakeSwarm } from './fake-swarm.ts'
-import { applyEvent, type Event } from './world-events.ts'
+import { applyEvent, type Event } from './world/events.ts'
+import { World } from './world/world.ts'
 
 /** Long enough for a node to be marked down, and for the leader to restart a task. */
 const OUTAGE_MS = 21_000
@@ -49,30 +50,33 @@ export async function checkPredictions(
   seed: number,
 ): Promise<void> {
   const swarm = new MirroredSwarm(seed, 27)
-  await swarm.start(3)
+  const world = new World(swarm)
+  await world.start('--')
   for (const event of history) {
-    await applyEvent(swarm, event)
-    await swarm.settle(20)
+    await applyEvent(world, event)
+    await world.wait(20)
   }
-  await swarm.settle(OUTAGE_MS)
+  await world.wait(OUTAGE_MS)
   for (const request of requests) {
-    await settleFully(swarm)
+    await settleFully(world)
     const before = observe(swarm)
     const prediction = await startPrediction(swarm)
     swarm.mirror = prediction.store
-    await applyEvent(swarm, request)
+    await applyEvent(world, request)
     swarm.mirror = undefined
     const outcome = await prediction.finish()
-    await settleFully(swarm)
+    await settleFully(world)
     deepStrictEqual(predictedChanges(outcome), actualChanges(before, observe(swarm)))
   }
   await swarm.depose()
+  await world.disks.stop()
 }
 
-async function settleFully(swarm: FakeSwarm): Promise<void> {
+async function settleFully(world: World): Promise<void> {
+  const { swarm } = world
   for (let index = -1; index !== swarm.store.index;) {
     index = swarm.store.index
-    await swarm.settle(QUIET_MS)
+    await world.wait(QUIET_MS)
   }
 }
 

@@ -1,6 +1,7 @@
 /** Helpers that build specs and inspect tasks in control plane tests. */
 import { LATEST_FORMAT } from '../../store/format.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
+import { PARTITION_LABEL } from '../../store/specs/partition-contract.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Labels, MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 
@@ -19,6 +20,12 @@ export function withTemplate(
 export function withImage(spec: ServiceSpec, name: string): ServiceSpec {
   const { Mounts } = spec.TaskTemplate.ContainerSpec
   return withTemplate(spec, { ContainerSpec: { Image: name, ...withoutUndefined({ Mounts }) } })
+}
+
+/** Returns `spec` with this partition contract, and with an update order that allows it. */
+export function withContract(spec: ServiceSpec, value: string): ServiceSpec {
+  const UpdateConfig = { ...spec.UpdateConfig, Order: 'stop-first' } as const
+  return { ...spec, Labels: { ...spec.Labels, [PARTITION_LABEL]: value }, UpdateConfig }
 }
 
 /** Returns a mount of the named volume `name`. */

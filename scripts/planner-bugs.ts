@@ -1,0 +1,83 @@
+/** Builds bugs into the planner, one at a time, and fails if the random worlds of CI miss one. */
+import { spawnSync } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import { registerHooks } from 'node:module'
+import * as fc from 'fast-check'
+import type { SourceEdit } from './bundle.ts'
+import { HELP, exitWithUsage, parseCommandLine } from './usage.ts'
+
+const BUGS: Readonly<Record<string, SourceEdit>> = {
+  /** A node that returns keeps a job's task, and its successor runs too (fixed by 70c6f779). */
+  'job-runs-twice': {
+    path: 'src/control/orchestrator/jobs.ts',
+    find: /if \(.*\) trimSlot\(.*/,
+    replacement: '',
+  },
+  /** An update stops a task before its successor has the new image (fixed by 89658684). */
+  'stop-before-download': {
+    path: 'src/control/orchestrator/rolling-update.ts',
+    find: /startFirst \? undefined : taskToKeep\(context, outdated\)/,
+    replacement: 'undefined',
+  },
+  /** A `single` slot stays down for as long as its old node is away. */
+  'single-never-fails-over': {
+    path: 'src/control/orchestrator/restarts.ts',
+    find: / \|\| hasLeaseExpired\(plan, task\)/,
+    replacement: '',
+  },
+  /** An update with canaries also replaces the tasks on the other nodes. */
+  'canary-spreads': {
+    path: 'src/control/orchestrator/rolling-update.ts',
+    find: /awaitsPromotion\(context, slot\) \|\| /,
+    replacement: '',
+  },
+  /** A drain stops a database with a standby before its data has been copied. */
+  'standby-does-not-move': {
+    path: 'src/control/volumes/volume-policy.ts',
+    find: / \?\? standbyCause\(view\.store, specs\)/,
+    replacement: '',
+  },
+}
+
+const USAGE = `Usage: node scripts/planner-bugs.ts [BUG...]
+
+Check that the random worlds detect these bugs (default: all): ${Object.keys(BUGS).join(', ')}
+`
+const { positionals } = parseCommandLine(USAGE, { options: { help: HELP }, allowPositionals: true })
+const [only, ...others] = positionals
+
+if (only !== undefined && others.length === 0) {
+  editOnLoad(BUGS[only] ?? exitWithUsage(USAGE, `unknown bug "${only}"`))
+  await search(only)
+} else {
+  // A module is loaded only once, so each bug needs its own process.
+  for (const name of only === undefined ? Object.keys(BUGS) : positionals) {
+    const run = spawnSync(process.execPath, [import.meta.filename, name], { stdio: 'inherit' })
+    if (run.status !== 0) process.exitCode = 1
+  }
+}
+
+function editOnLoad({ path, find, replacement }: SourceEdit): void {
+  registerHooks({
+    load(url, context, nextLoad) {
+      const loaded = nextLoad(url, context)
+      if (!url.endsWith(`/${path}`)) return loaded
+      const text = readFileSync(new URL(url), 'utf8')
+      if (!find.test(text)) throw new Error(`${path} does not match ${find}`)
+      return { ...loaded, source: text.replace(find, replacement) }
+    },
+  })
+}
+
+async function search(name: string): Promise<void> {
+  const { anyScenario } = await import('../src/control/testing/world/scenario.ts')
+  const { SEARCH, invariantsHold } = await import('../src/control/testing/world/search.ts')
+  const result = await fc.check(invariantsHold(anyScenario), { ...SEARCH, endOnFailure: true })
+  const { errorInstance: error, numRuns } = result
+  if (error instanceof Error)
+    process.stdout.write(`${name}: detected in world ${numRuns}: ${error.message.split('\n')[0]}\n`)
+  else {
+    process.stdout.write(`${name}: MISSED in ${numRuns} worlds\n`)
+    process.exitCode = 1
+  }
+}

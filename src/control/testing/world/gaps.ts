@@ -1,0 +1,195 @@
+/** Finds the slots that are not running although they could. Every excuse is listed here. */
+import { siteOf } from '../../../store/specs/node-labels.ts'
+import { isPinned } from '../../../store/specs/service-labels.ts'
+import { replicasPerSite } from '../../../store/specs/site-replicas.ts'
+import { findPair } from '../../../store/specs/standby.ts'
+import { COPY_AGE_LABEL } from '../../../store/specs/volume-failover.ts'
+import type { Node } from '../../../store/tables/nodes.ts'
+import type { Service } from '../../../store/tables/services.ts'
+import type { SlotVolumes } from '../../../store/tables/slot-volumes.ts'
+import { lacksData, type Task } from '../../../store/tables/tasks.ts'
+import type { StoreView } from '../../../store/view.ts'
+import { isCanaryNode, isOnTrial, promotedService } from '../../orchestrator/canaries.ts'
+import { isGlobal, isJob, replicasOf } from '../../orchestrator/service-mode.ts'
+import { isUsable } from '../../orchestrator/slots.ts'
+import { unmetDependency } from '../../sites/site-dependencies.ts'
+import { isUnassigned, shouldRun, withoutStandbys } from '../../task-state.ts'
+import { missingTrouble } from '../../volumes/data-conflicts.ts'
+import { hasOneSlot } from '../../volumes/partners.ts'
+import {
+  hasRoom,
+  recordOf,
+  sharers,
+  suits,
+  takesDataAlong,
+  volumeOf,
+  waitsForData,
+  type Place,
+} from './room.ts'
+import type { World } from './world.ts'
+
+/** A slot that a service should have. One without tasks has no number yet, and gets -1. */
+export interface WantedSlot extends Place {
+  readonly name: string
+  /** The nodes on which it may run. */
+  readonly nodes: readonly Node[]
+  /** The tasks that should run, without the standby. */
+  readonly tasks: readonly Task[]
+}
+
+/** Lists the slots that the spec asks for, and any others that have a task which should run. */
+export function wantedSlots({ swarm }: World, service: Service): WantedSlot[] {
+  const { spec } = service
+  const live = withoutStandbys(swarm.tasks(service.id).filter(shouldRun))
+  return groupsOf(swarm.store, service).flatMap(({ nodes, site, count, has }) => {
+    const tasksBySlot = [...Map.groupBy(live.filter(has), ({ slot }) => slot)]
+    // A job needs only the tasks that it has not completed.
+    const length = isJob(spec) ? 0 : Math.max(0, count - tasksBySlot.length)
+    const empty = Array.from({ length }, (): [number, Task[]] => [isGlobal(spec) ? 0 : -1, []])
+    return [...tasksBySlot, ...empty].map(([slot, tasks]) => {
+      const name = `${spec.Name}.${slot || nodes[0]?.id}${site ? ` at site ${site}` : ''}`
+      return { service, slot, site, name, nodes, tasks }
+    })
+  })
+}
+
+interface Group {
+  readonly nodes: readonly Node[]
+  readonly site?: string
+  readonly count: number
+  readonly has: (task: Task) => boolean
+}
+
+/** Returns the sets of nodes that each run their own number of the service's replicas. */
+export function groupsOf(store: StoreView, service: Service): Group[] {
+  const { spec } = service
+  const nodes = store.list('nodes').filter((node) => suits({ service, slot: 0 }, node))
+  if (isGlobal(spec))
+    return nodes.map((node) => ({ nodes: [node], count: 1, has: (t) => t.nodeId === node.id }))
+  const count = replicasPerSite(store, spec)
+  if (count === undefined) return [{ nodes, count: replicasOf(spec), has: () => true }]
+  return [...Map.groupBy(nodes, siteOf)]
+    .filter(([site]) => site !== '')
+    .map(([site, members]) => {
+      return { nodes: members, site, count, has: (task) => siteOfTask(store, task) === site }
+    })
+}
+
+/** A task gets its site only some time after its service has got the label. */
+function siteOfTask(store: StoreView, { site, nodeId }: Task): string {
+  return site ?? siteOf(store.get('nodes', nodeId))
+}
+
+/** Whether one of the slot's tasks is really running on a node that the leader can reach. */
+export function isServed(world: World, { tasks }: WantedSlot): boolean {
+  return world.containers.some(({ id, nodeId, status }) => {
+    const isReachable = !world.swarm.unreachable.has(nodeId)
+    return status.state === 'running' && isReachable && tasks.some((task) => task.id === id)
+  })
+}
+
+type Excuse = (world: World, slot: WantedSlot, isSettled: (node: Node) => boolean) => boolean
+
+const EXCUSES: Record<string, Excuse> = {
+  'another service holds its port'({ swarm: { store } }, { service }) {
+    const requested = service.spec.EndpointSpec?.Ports?.[0]?.PublishedPort
+    const others = store.list('services').filter(({ id }) => id !== service.id)
+    const ports = others.flatMap(({ endpoint }) => endpoint?.ports ?? [])
+    return ports.some(({ publishedPort }) => publishedPort === requested)
+  },
+  'its site waits for a dependency': ({ swarm }, { service, site }) =>
+    site !== undefined && unmetDependency(swarm.store, service, site) !== undefined,
+  'its image or its node keeps failing'({ swarm, nodes }, { service, slot, tasks }) {
+    const history = swarm.tasks(service.id).filter((task) => task.slot === slot)
+    return (
+      tasks.some(({ spec }) => swarm.behaviours.has(spec.ContainerSpec.Image)) ||
+      history.some(({ nodeId }) => nodes.get(nodeId)?.defect !== undefined)
+    )
+  },
+  /** The takeover rule waits for minutes unless a ready standby finds its partner off. */
+  'its pair has yet to decide'(world, { service, slot }, isSettled) {
+    const { store, poweredOff, unreachable } = world.swarm
+    const pair = findPair(store, { serviceId: service.id, slot })
+    if (pair === undefined) return false
+    const { primaryNodeId: primary, standbyNodeId: standby } = pair
+    const [node, side] = [store.get('nodes', standby), world.node(standby).sides.values()]
+    const isReady = side.some((each) => each.pair.id === pair.id && each.report.isReady)
+    if (poweredOff.has(primary) && isReady && node !== undefined && isSettled(node))
+      return world.split.has(standby) || world.node(standby).defect !== undefined
+    return [primary, standby].some((id) => unreachable.has(id) || world.split.has(id))
+  },
+  'an operator has to choose its data'({ swarm: { store } }, slot) {
+    const record = recordOf(store, slot)
+    if (slot.slot === 0) return waitsForData(slot.service) && slot.tasks.some(lacksData)
+    return record !== undefined && missingTrouble(store, slot.service, record) !== undefined
+  },
+  'no node can take it': (world, slot, isSettled) => !hasDestination(world, slot, isSettled),
+}
+
+/** `isSettled` is false for a node that may still be waiting for others that were down with it. */
+export function excuseFor(...args: Parameters<Excuse>): string | undefined {
+  return Object.entries(EXCUSES).find(([, applies]) => applies(...args))?.[0]
+}
+
+function hasDestination(...[world, slot, isSettled]: Parameters<Excuse>): boolean {
+  const { store, unreachable } = world.swarm
+  const { service, tasks } = slot
+  const isCanary = tasks.some((task) => isUnassigned(task) && isOnTrial(service, task))
+  const usable = slot.nodes.filter((node) => {
+    const isAllowed = !isCanary || isCanaryNode(service, node)
+    return isAllowed && isUsable(node) && !unreachable.has(node.id) && hasRoom(store, slot, node)
+  })
+  const open = usable.filter((node) => node.spec.Availability === 'active' && isSettled(node))
+  const { spec: TaskTemplate = promotedService(service).spec.TaskTemplate } = tasks.at(-1) ?? {}
+  const name = volumeOf({ ...service.spec, TaskTemplate })?.replace(
+    '{{.Task.Slot}}',
+    String(slot.slot),
+  )
+  if (name === undefined || slot.slot <= 0) return open.length > 0
+  const record = recordOf(store, slot)
+  const home = usable.find(({ id }) => id === record?.current.nodeId)
+  if (home && record?.current.volumes.includes(name) && !isGroupLeaving(store, home, name))
+    return true
+  return open.some((node) => mayTakeData(world, slot, { name, record, node }))
+}
+
+/** Slots that share a volume wait for each other if one of them has to take it off its node. */
+function isGroupLeaving(store: StoreView, home: Node, name: string): boolean {
+  const places = store.find('slotVolumes', 'nodeId', home.id).flatMap((record) => {
+    const service = store.get('services', record.serviceId)
+    const { slot, site, current } = record
+    return service && current.volumes.includes(name) ? { service, slot, site } : []
+  })
+  const mustLeave = places.some((place) => !suits(place, home) || !hasRoom(store, place, home))
+  return mustLeave && places.some(({ service }) => takesDataAlong(service))
+}
+
+/** Whether the rules for volumes leave no doubt that the slot may go to a node without its data. */
+function mayTakeData(
+  { swarm: { store, unreachable }, disks }: World,
+  slot: WantedSlot,
+  { name, record, node }: { name: string; record: SlotVolumes | undefined; node: Node },
+): boolean {
+  const group = sharers(store, slot.service)
+  const hasCopy = record?.copies?.some((c) => c.nodeId === node.id && !c.isLeftover) === true
+  // Other data under that name may belong to another replica or site.
+  if (disks.volumes.has(`${node.id}/${name}`) && !hasCopy) return false
+  if (!canLeave(slot, group, node)) return false
+  if (!group.some(waitsForData)) return true
+  if (group.some(({ spec }) => isPinned(spec.Labels) || spec.Labels?.[COPY_AGE_LABEL])) return false
+  const home = record && store.get('nodes', record.current.nodeId)
+  if (home === undefined) return hasCopy
+  return !unreachable.has(home.id) || (hasCopy && home.spec.Availability !== 'drain')
+}
+
+/** Slots that use the same files need a node with room for all, or block each other's moves. */
+function canLeave({ service: { spec } }: Place, group: readonly Service[], node: Node): boolean {
+  if (group.length === 1) return hasOneSlot(spec) || volumeOf(spec)?.includes('{{') === true
+  return group.every((each) => hasOneSlot(each.spec) && needsNothing(each, node))
+}
+
+function needsNothing(service: Service, node: Node): boolean {
+  const { TaskTemplate, EndpointSpec } = service.spec
+  const isSmall = TaskTemplate.Resources === undefined && EndpointSpec?.Ports?.length === 1
+  return isSmall && suits({ service, slot: 0 }, node)
+}

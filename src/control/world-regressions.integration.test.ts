@@ -1,0 +1,261 @@
+/* The random worlds that have revealed a bug. `random-world.integration.test.ts` draws new ones. */
+import test from 'ava'
+import { FIRST_FORMAT } from '../store/format.ts'
+import type { Deployment } from './testing/world/deployments.ts'
+import type { Event } from './testing/world/events.ts'
+import { KNOWN_FAULTS } from './testing/world/known-faults.ts'
+import { runScenario, type Scenario } from './testing/world/scenario.ts'
+
+const PIN = 'skein.volumes=pin'
+const MOVE = 'skein.volumes=move'
+const COPY = 'skein.volumes.copy=*/10 * * * * *'
+const PER_SITE = 'skein.replicas-per-site=1'
+const PER_SLOT = 'c-{{.Task.Slot}}'
+
+function web(fields: Partial<Deployment> = {}): Event {
+  return ['deploy', { name: 'web', order: 'start-first', ...fields }]
+}
+
+function withData(name: string, labels: string[], fields: Partial<Deployment> = {}): Event {
+  const mode = name === 'dump' ? 'job' : 'replicated'
+  return ['deploy', { name, mode, labels, volume: 'a', ...fields }]
+}
+
+function wait(durationMs: number): Event {
+  return ['wait', durationMs]
+}
+
+/** Runs the events on three workers, while the leader's node gets no tasks. */
+function onWorkers(...events: Event[]): Scenario {
+  return { sites: '---', events: [['pause', 'n0'], ...events] }
+}
+
+/** Runs the events on a database that fills `n1`, and whose standby fills `n2`. */
+function onPair(healing: [number, number], ...events: Event[]): Scenario {
+  const db = withData('db', ['skein.standby=5s'], { reserves: 'processors' })
+  return { ...onWorkers(db, wait(10_000), ...events), seed: 956, healing }
+}
+
+const REGRESSIONS: Readonly<Record<string, Scenario>> = {
+  'an update begins while the first task on a volume is starting': {
+    latencyMs: 7,
+    events: [web({ volume: PER_SLOT }), ['reject plan'], ['update', 'web']],
+  },
+  'a task is evicted in a pass that is too small to record its volume': {
+    latencyMs: 35,
+    events: [
+      ['shrink passes'],
+      web({ name: 'app', replicas: 2 }),
+      web({ volume: PER_SLOT }),
+      ['exclude', 'n0'],
+      ['election'],
+      wait(40),
+      ['spread', 'app'],
+      ['stop restarting', 'n0'],
+      ['exclude', 'n1'],
+      ['update', 'web'],
+    ],
+  },
+  'an update begins while a task waits for its restart on a full node': {
+    format: FIRST_FORMAT,
+    events: [
+      web({ replicas: 5, maxPerNode: 1 }),
+      ['stop restarting', 'n2'],
+      wait(60),
+      ['kill', 'web', 2],
+      ['reject plan'],
+      ['reject plan'],
+      ['update', 'web'],
+    ],
+  },
+  'a restart races with an update that stops the same task': {
+    format: FIRST_FORMAT,
+    latencyMs: 35,
+    events: [
+      web({ replicas: 5, maxPerNode: 2, order: 'stop-first' }),
+      ['stop restarting', 'n1'],
+      ['update', 'web'],
+      ['election'],
+      wait(300),
+      ['drain', 'n0'],
+      wait(12_000),
+      ['kill', 'web', 1],
+      ['reject plan'],
+      ['update', 'web'],
+    ],
+  },
+  'a task restarts on a node whose capacity the leader is about to reassign': {
+    format: FIRST_FORMAT,
+    latencyMs: 7,
+    events: [
+      web({ replicas: 4, maxPerNode: 1 }),
+      ['update', 'web'],
+      ['scale', 'web', 5],
+      ['stop restarting', 'n0'],
+      ['kill', 'web'],
+      ['lose response'],
+      ['scale', 'web', 4],
+      ['scale', 'web', 5],
+      ['update', 'web'],
+    ],
+  },
+  'a node is drained while the first task on a pinned volume is starting': {
+    latencyMs: 35,
+    events: [web({ volume: PER_SLOT, labels: [PIN] }), wait(20), ['drain', 'n0'], ['reject plan']],
+  },
+  'a drain ends while the replacement of a starting task is being proposed': {
+    latencyMs: 35,
+    events: [
+      web({ volume: PER_SLOT }),
+      wait(20),
+      ['drain', 'n0'],
+      ['activate', 'n0'],
+      ['reject plan'],
+    ],
+  },
+  'a node returns while an update is held up in another slot': onWorkers(
+    withData('dump', [PIN]),
+    withData('app', [MOVE], { replicas: 2 }),
+    wait(400),
+    ['replace disk', 'n2'],
+    ['cut off', 'n1'],
+    wait(12_000),
+    ['update', 'app'],
+  ),
+  'a job with its own volume is created again beside a service that was scaled down': onWorkers(
+    withData('db', [], { replicas: 2 }),
+    withData('dump', [PIN]),
+    wait(400),
+    withData('db', [MOVE, COPY], { replicas: 0 }),
+    ['recreate', 'dump'],
+  ),
+  'a pin is rolled back in while the task is failing over': onWorkers(
+    withData('dump', [MOVE]),
+    withData('db', [PIN], { volume: PER_SLOT, replicas: 0 }),
+    withData('db', [COPY], { volume: 'b' }),
+    wait(400),
+    ['replace disk', 'n2'],
+    ['drain', 'n2'],
+    ['cut off', 'n1'],
+    ['rollback', 'db'],
+  ),
+  'a copy goes to the node whose abandoned data was lost': onWorkers(
+    withData('db', [], { volume: PER_SLOT }),
+    withData('app', [COPY, 'skein.partition=single:15s'], { replicas: 2 }),
+    wait(400),
+    ['heal'],
+    ['replace disk', 'n3'],
+    ['drain', 'n2'],
+    withData('db', []),
+    ['update', 'db'],
+    ['rejoin', 'n3'],
+    ['drain', 0],
+    ['drain', 0],
+    ['drain', 0],
+    ['update', 'db'],
+  ),
+  'a version that was rolled back is followed by another canary phase': {
+    sites: '-aabb',
+    latencyMs: 35,
+    events: [
+      web({
+        replicas: 6,
+        order: 'stop-first',
+        labels: ['skein.update.first=node.labels.skein.site==a', 'skein.download-first=off'],
+      }),
+      wait(2_000),
+      ['update', 'web'],
+      wait(300),
+      ['reject plan'],
+      ['rollback', 'web'],
+      ['update badly', 'web', 2],
+      ['drain', 'n3'],
+      wait(300),
+    ],
+  },
+  "a pair's label is removed during an outage": onPair(
+    [1, 3_000],
+    ['cut off', 'n2'],
+    wait(3_000),
+    ['swap power'],
+    wait(40_000),
+    withData('db', [MOVE], { reserves: 'processors' }),
+    wait(12_000),
+  ),
+  "a pair's slot is removed during an outage": onPair(
+    [2, 40_000],
+    ['cut uplink', 'n1'],
+    wait(20_000),
+    ['scale', 'db', 0],
+    wait(40_000),
+    ['unplug', 'n1'],
+    wait(15_000),
+    ['heal'],
+    wait(20_000),
+    ['scale', 'db', 1],
+  ),
+  'the old primary returns first, and is evicted': onPair(
+    [0, 40_000],
+    ['cut uplink', 'n1'],
+    wait(12_000),
+    ['split', 'n2'],
+    wait(3_000),
+    ['exclude', 'n1'],
+    wait(7_000),
+  ),
+  'a standby takes over on a node that has just been excluded': onPair(
+    [1, 3_000],
+    ['swap power'],
+    wait(20_000),
+    ['swap power'],
+    wait(1_000),
+    ['exclude', 'n1'],
+    wait(40_000),
+  ),
+  "a node's site changes again while the plan for the first change is in flight": {
+    sites: 'aabbc',
+    latencyMs: 35,
+    events: [
+      web({ labels: ['skein.replicas-per-site=2'] }),
+      withData('db', [PER_SITE]),
+      withData('dump', [PER_SITE]),
+      wait(300),
+      ['change site', 'n3', 2],
+      ['cut off', 'n1'],
+      ['change site', 'n3', 1],
+    ],
+  },
+  'a per-site service is created again before its volume records have been released': {
+    sites: 'abc',
+    events: [
+      withData('db', [PER_SITE]),
+      wait(400),
+      ['change site', 'n1', 3],
+      wait(400),
+      ['shrink passes', 2],
+      wait(400),
+      ['recreate', 'db'],
+    ],
+  },
+  'an update is replaced while it has a replica down': {
+    events: [
+      web({ replicas: 3, order: 'stop-first', labels: ['skein.download-first=off'] }),
+      wait(400),
+      ['update', 'web'],
+      wait(60),
+      ['update', 'web'],
+    ],
+  },
+}
+
+for (const [title, scenario] of Object.entries(REGRESSIONS)) {
+  test(`the invariants hold when ${title}`, async (t) => {
+    await t.notThrowsAsync(runScenario(scenario))
+    // A world that failed in an older format also runs in the latest one.
+    const { format, ...latest } = scenario
+    if (format !== undefined) await t.notThrowsAsync(runScenario(latest))
+  })
+}
+
+for (const [title, { scenario }] of Object.entries(KNOWN_FAULTS))
+  test.failing(title, (t) => t.notThrowsAsync(runScenario(scenario)))
