@@ -25,11 +25,11 @@ const BUGS: Readonly<Record<string, SourceEdit>> = {
     find: / \|\| hasLeaseExpired\(plan, task\)/,
     replacement: '',
   },
-  /** An update with canaries also replaces the tasks on the other nodes. */
-  'canary-spreads': {
+  /** An update does not count the replicas that it has already taken down. */
+  'parallelism-ignored': {
     path: 'src/control/orchestrator/rolling-update.ts',
-    find: /awaitsPromotion\(context, slot\) \|\| /,
-    replacement: '',
+    find: /settings\.parallelism - busy\.length/,
+    replacement: 'settings.parallelism',
   },
   /** A drain stops a database with a standby before its data has been copied. */
   'standby-does-not-move': {
