@@ -13,7 +13,7 @@ import type { Service } from '../../../store/tables/services.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { slotKeyOf } from '../../indexes/slot-index.ts'
-import { isCanaryNode } from '../../orchestrator/canaries.ts'
+import { isCanaryNode, isOnTrial } from '../../orchestrator/canaries.ts'
 import { isDirty } from '../../orchestrator/outdated-tasks.ts'
 import { isGlobal, iterationOf } from '../../orchestrator/service-mode.ts'
 import { isLost } from '../../orchestrator/slots.ts'
@@ -160,7 +160,9 @@ class AvailabilityOracle {
     if (isStandby(task) && isOutdated) return undefined
     const isMoving = others.some((other) => other.nodeId !== node.id && !isUnassigned(other))
     if (!isOutdated && !(isMoving && isRebalancing(service))) return 'without a cause'
-    const isEarlier = others.some(({ meta }) => meta.createdVersion < store.index)
+    const isEarlier = others.some((other) => {
+      return other.meta.createdVersion < store.index && !isOnTrial(service, other)
+    })
     // The slot may have been in the middle of an earlier update when the phase began.
     if (service.canary !== undefined && !isCanaryNode(service, node) && !isEarlier)
       return 'before the canaries were promoted'
