@@ -1,7 +1,9 @@
 /** Fills the caches that test files need before they start, because a sandbox has no network. */
-import { execFileSync } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { carriedSet } from '../../scripts/carried-programs.ts'
+import { exitWithError } from '../../scripts/usage.ts'
 import { errorText } from '../../src/base/errors.ts'
 import { qemuUnavailableReason } from '../guest/qemu.ts'
 import { appImages } from '../harness/app-images.ts'
@@ -46,23 +48,37 @@ const DOWNLOADS: readonly Download[] = [
 ]
 
 export class Downloads {
-  readonly #remaining = new Set(DOWNLOADS)
+  readonly #started = new Map<Download, Promise<void>>()
+  /** Downloads run one at a time, because several of them take apt's lock. */
+  #last: Promise<void> = Promise.resolve()
 
-  /**
-   * A failure is only a warning here. `SKEIN_TEST_MAY_SKIP` decides whether the tests that need the
-   * download are skipped or fail.
-   */
-  fetchFor(file: string): void {
+  async fetchFor(file: string): Promise<void> {
     const source = readFileSync(file, 'utf8')
-    for (const download of this.#remaining) {
-      if (!download.usedBy.test(source)) continue
-      this.#remaining.delete(download)
-      process.stdout.write(`\npreparing ${download.name}\n`)
-      try {
-        download.run()
-      } catch (error) {
-        process.stderr.write(`could not prepare ${download.name}: ${errorText(error)}\n`)
+    for (const download of DOWNLOADS.filter(({ usedBy }) => usedBy.test(source))) {
+      if (!this.#started.has(download)) {
+        this.#last = this.#last.then(() => fetchInChild(download))
+        this.#started.set(download, this.#last)
       }
+      await this.#started.get(download)
     }
+  }
+}
+
+/**
+ * A download blocks its process for minutes, while the other files have to go on. A failure is only
+ * a warning: `SKEIN_TEST_MAY_SKIP` decides whether the tests that need it are skipped or fail.
+ */
+async function fetchInChild({ name }: Download): Promise<void> {
+  process.stdout.write(`\npreparing ${name}\n`)
+  const child = spawn(process.execPath, [import.meta.filename, name], { stdio: 'inherit' })
+  const [code] = (await once(child, 'close')) as [number | null]
+  if (code !== 0) process.stderr.write(`could not prepare ${name}\n`)
+}
+
+if (import.meta.main) {
+  try {
+    DOWNLOADS.find(({ name }) => name === process.argv[2])?.run()
+  } catch (error) {
+    exitWithError(errorText(error))
   }
 }

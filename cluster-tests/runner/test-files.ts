@@ -31,8 +31,9 @@ export interface FileSet {
 type Batch = readonly string[]
 
 interface Runner {
-  /** Downloads what the batch needs, and returns the command that runs it. */
-  readonly prepare: (batch: Batch) => readonly string[]
+  readonly command: (batch: Batch) => readonly string[]
+  /** Set if the files have no network. */
+  readonly downloads?: Downloads
   readonly concurrency: number
 }
 
@@ -64,17 +65,11 @@ function createRunner(set: FileSet): Runner {
     ...[process.execPath, AVA, ...colour, ...set.avaArguments],
     ...batch.flatMap((file) => [file, ...(set.fileArguments?.(file) ?? [])]),
   ]
-  if (set.isolation !== 'sandbox') return { prepare: ava, concurrency: set.concurrency }
+  if (set.isolation !== 'sandbox') return { command: ava, concurrency: set.concurrency }
   const [program, ...args] = SANDBOX
-  if (spawnSync(program, [...args, 'true']).status !== 0) return { prepare: ava, concurrency: 1 }
-  const downloads = new Downloads()
-  return {
-    prepare: (batch) => {
-      for (const file of batch) downloads.fetchFor(file)
-      return [...SANDBOX, ...ava(batch)]
-    },
-    concurrency: set.concurrency,
-  }
+  if (spawnSync(program, [...args, 'true']).status !== 0) return { command: ava, concurrency: 1 }
+  const command = (batch: Batch): string[] => [...SANDBOX, ...ava(batch)]
+  return { command, downloads: new Downloads(), concurrency: set.concurrency }
 }
 
 /** A file that may be retried never shares a run, so its retry cannot hide another failure. */
@@ -111,7 +106,8 @@ async function runBatches(
 
 /** Returns the first failure, or undefined. Concurrent runs print their output when they end. */
 async function runBatch(runner: Runner, batch: Batch): Promise<string | undefined> {
-  const [program = '', ...args] = runner.prepare(batch)
+  for (const file of batch) await runner.downloads?.fetchFor(file)
+  const [program = '', ...args] = runner.command(batch)
   const startedAt = performance.now()
   const isLive = runner.concurrency === 1
   if (isLive) process.stdout.write(`\n-- ${describe(batch)}\n`)
