@@ -46,7 +46,16 @@ export function comparison(name: string, options: EngineOptions = {}): DeclareCo
   const path = join(import.meta.dirname, 'testdata', `${name}.json`)
   // The saved results include the messages of one major version of the CLI.
   const peer = MODE === undefined ? 'docker-28' : 'dockerd'
-  const declare = testRequiring('docker', 'root', 'busybox', 'namespaces', 'nftables', peer)
+  const runtime = options.without === 'crun' ? (['runc'] as const) : []
+  const declare = testRequiring(
+    'docker',
+    'root',
+    'busybox',
+    'namespaces',
+    'nftables',
+    peer,
+    ...runtime,
+  )
   const resources = new AsyncDisposableStack()
   const engines: Partial<Record<EngineName, Promise<Engine>>> = {}
   const titles: string[] = []

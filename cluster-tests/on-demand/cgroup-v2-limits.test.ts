@@ -1,12 +1,15 @@
 /** Checks the limits and usage of real containers under cgroup v2, with each OCI runtime. */
 import { join } from 'node:path'
+import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { guestTest } from '../guest/guest-test.ts'
 import { runInGuest } from '../guest/run-in-guest.ts'
 
 const PROGRAM = join(import.meta.dirname, 'print-limits.ts')
 
 for (const runtime of ['crun', 'runc']) {
-  guestTest('uml')(`${runtime} sets and updates limits with cgroup v2 (long)`, async (t) => {
+  const missing = runtime === 'runc' ? firstMissing('runc') : undefined
+  const test = missing === undefined ? guestTest('uml') : testUnless(missing).serial
+  test(`${runtime} sets and updates limits with cgroup v2 (long)`, async (t) => {
     t.timeout(300_000)
     const command = [process.execPath, PROGRAM, runtime]
     const { status, stdout, stderr } = await runInGuest({ tier: 'uml', command, modules: ['loop'] })

@@ -8,7 +8,16 @@ import { runningTasks } from '../harness/running-tasks.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import { RunningTrace } from '../harness/tracing.ts'
 
-const NEEDS = ['root', 'mounts', 'namespaces', 'busybox', 'bpf', 'containerd', 'runsc'] as const
+const NEEDS = [
+  'root',
+  'mounts',
+  'namespaces',
+  'busybox',
+  'bpf',
+  'containerd',
+  'runsc',
+  'runc',
+] as const
 const traceTest = testRequiring(...NEEDS).serial
 
 const resources = new AsyncDisposableStack()

@@ -9,6 +9,9 @@ import { qemuUnavailableReason } from '../guest/qemu.ts'
 import { appImages } from '../harness/app-images.ts'
 import { RELEASE_COMMITS, earlierRelease, type Release } from '../harness/releases.ts'
 
+/** The longest download takes three minutes on an idle machine. */
+const TIMEOUT_MS = 900_000
+
 interface Download {
   readonly name: string
   /** Matches the source of the test files that need it. */
@@ -70,7 +73,10 @@ export class Downloads {
  */
 async function fetchInChild({ name }: Download): Promise<void> {
   process.stdout.write(`\npreparing ${name}\n`)
-  const child = spawn(process.execPath, [import.meta.filename, name], { stdio: 'inherit' })
+  const child = spawn(process.execPath, [import.meta.filename, name], {
+    stdio: 'inherit',
+    timeout: TIMEOUT_MS,
+  })
   const [code] = (await once(child, 'close')) as [number | null]
   if (code !== 0) process.stderr.write(`could not prepare ${name}\n`)
 }

@@ -61,8 +61,8 @@ function usedSlots(plan: Plan, service: Service): Map<number, string> {
   // The leader may not have released all records of the removed service yet.
   const withData = plan.store
     .list('slotVolumes')
-    .filter(({ serviceId }) => serviceId === service.id || !plan.get('services', serviceId))
     .filter(({ id, slot }) => id === slotVolumesId(service.spec.Name, slot))
+    .filter(({ serviceId }) => serviceId === service.id || !plan.get('services', serviceId))
     .map(({ slot, site, current }) => [slot, site ?? siteOfNode(current.nodeId)] as const)
   const placed = listSlots(plan, service).flatMap(({ number, live }) => {
     const task = live.findLast((each) => !isUnassigned(each))
