@@ -23,6 +23,7 @@ jobs:
           - chaos
           - chaos-pair
           - chaos-bugs
+          - planner-bugs
           - leaks
           - raft
           - layers

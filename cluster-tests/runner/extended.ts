@@ -51,7 +51,7 @@ async function run({ name, minutes, command }: ExtendedTest): Promise<Result> {
   const notes = [...(code === 0 ? [] : failures), ...flaky].map((note) => `  ${note}`)
   return {
     isPassed: code === 0,
-    lines: [`${name.padEnd(12)}${result}, ${elapsed} min (expected: ${minutes})`, ...notes],
+    lines: [`${name.padEnd(14)}${result}, ${elapsed} min (expected: ${minutes})`, ...notes],
   }
 }
 
@@ -67,7 +67,7 @@ function selectTests(
 function list(heading: string, tests: readonly ExtendedTest[]): void {
   process.stdout.write(`${heading}\n`)
   for (const { name, minutes, summary } of tests) {
-    process.stdout.write(`  ${name.padEnd(12)}${String(minutes).padStart(3)} min  ${summary}\n`)
+    process.stdout.write(`  ${name.padEnd(14)}${String(minutes).padStart(3)} min  ${summary}\n`)
   }
 }
 

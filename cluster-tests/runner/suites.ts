@@ -97,6 +97,12 @@ export const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
     command: 'node cluster-tests/chaos/self-test.ts',
   },
   {
+    name: 'planner-bugs',
+    minutes: 3,
+    summary: 'the planner’s random worlds detect bugs that are built into it on purpose',
+    command: 'node scripts/planner-bugs.ts',
+  },
+  {
     name: 'leaks',
     minutes: 4,
     summary: 'nothing leaks while services, networks and nodes are added and removed',
