@@ -78,7 +78,7 @@ export const FEATURE_COMMAND_KINDS = [
   ['scale-sites'],
   ['canary-to-promote', 'canary-to-abort', 'broken-canary', 'canary-to-promote'],
   ['publish', 'publish', 'publish-broken'],
-  ['deploy', 'broken-migration', 'abandon-deployment', 'deploy', 'deploy'],
+  ['abandon-deployment', 'broken-migration', 'deploy', 'deploy', 'deploy'],
   ['decide-canary'],
 ] as const
 

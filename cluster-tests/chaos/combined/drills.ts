@@ -61,7 +61,6 @@ const DRILLS: Readonly<Record<FeatureDrillKind, Drill>> = {
     const { primary, standby } = world.pair.roles()
     await world.largeVolumes.grow(PAIRED)
     await untilNewCopy(standby, PAIRED)
-    const earlier = world.pair.rows.keptVolumes(primary)
     primary.disk.leave(FREE_BYTES)
     await expectTakeover(world, { primary, standby }, 'cut-power')
     await useMost(world, standby)
@@ -69,10 +68,11 @@ const DRILLS: Readonly<Record<FeatureDrillKind, Drill>> = {
     await primary.start()
     await eventually(world, 'a pair has a standby again after a takeover', async () => {
       const failure = (await standby.status()).Problems.find(
-        (problem) => problem.Kind === 'standby-copy-failing' && lacksRoom(problem),
+        (problem) => problem.Kind === 'standby-unready' && lacksRoom(problem),
       )
-      const hasKept = world.pair.rows.keptVolumes(primary).length > earlier.length
-      if (failure === undefined || !hasKept) return world.pair.unsettled(standby)
+      // The diverged volume gets its new name only once the copy has arrived.
+      const mustKeep = !world.pair.rows.on(primary).isSubsetOf(world.pair.rows.on(standby))
+      if (failure === undefined || !mustKeep) return world.pair.unsettled(standby)
       world.reportKnownFailure('kept-volume-fills-disk', failure.Reason)
       return []
     })
