@@ -255,7 +255,7 @@ test('an update proceeds despite an unschedulable replica or resources held by a
 })
 
 for (const { when, format, labels: Labels } of WITHOUT_HANDOVERS) {
-  test(`${when}, an unsatisfiable constraint costs one replica`, async (t) => {
+  test(`${when}, a spare slot shows that a spec fits nowhere, and no replica stops`, async (t) => {
     const swarm = new FakeSwarm(1, 24, format)
     await swarm.start(3)
     const UpdateConfig = { Parallelism: 1, Monitor: SECOND_NS }
@@ -269,7 +269,25 @@ for (const { when, format, labels: Labels } of WITHOUT_HANDOVERS) {
     const unsatisfiable = { Placement: { Constraints: ['node.id==none'] } }
     swarm.updateService(id, (old) => withTemplate(old, unsatisfiable))
     await swarm.settle(5_000)
-    t.is(swarm.running(id).length, 2)
+    t.is(swarm.running(id).length, 3)
+  })
+
+  test(`${when}, an unschedulable spec costs one replica, and its fix costs no more`, async (t) => {
+    const swarm = new FakeSwarm(1, 24, format)
+    await swarm.start(3)
+    const spec = serviceSpec('web', 3, { UpdateConfig: { Parallelism: 1 }, Labels })
+    const id = swarm.createService(spec)
+    await swarm.settle()
+    const unsatisfiable = { Placement: { Constraints: ['node.id==none'] } }
+    swarm.updateService(id, (old) => withTemplate(old, unsatisfiable))
+    await swarm.settle(1_000)
+    let fewest = swarm.running(id).length
+    t.is(fewest, 2)
+    swarm.afterEachStep.push(() => (fewest = Math.min(fewest, swarm.running(id).length)))
+    swarm.updateService(id, () => withImage(spec, 'web:3'))
+    await swarm.settle(2_000)
+    const images = swarm.running(id).map((task) => task.spec.ContainerSpec.Image)
+    t.deepEqual({ fewest, images }, { fewest: 2, images: ['web:3', 'web:3', 'web:3'] })
   })
 }
 

@@ -104,7 +104,7 @@ function advance(
   if (isInProgress(state) && maybeFail(context, update)) return
   if (maybeHandOverRetried(context, unsettled) || maybeBreakPortCycle(context, unsettled)) return
   // Slots with unassigned tasks do not wait for their turn, because those tasks would otherwise be
-  // scheduled with the old spec.
+  // scheduled with the old spec. They still count until their new tasks run or are stuck.
   const unassigned = unsettled.filter((entry) => entry.state === 'dirty')
   const busy = unsettled.filter((entry) => entry.state === 'busy' || entry.state === 'blocked')
   // A download keeps the update open, and begins it again if a change has cleared its status.
@@ -116,7 +116,8 @@ function advance(
   // A slot can still be outdated after the update has completed, if its node was paused or the slot
   // was refilled late. As in SwarmKit, it is updated without a change of update status.
   if (state === undefined && !hasOnlyLateSlots(update)) beginUpdate(plan, service)
-  const limit = settings.parallelism === 0 ? Infinity : settings.parallelism - busy.length
+  const taken = busy.length + unassigned.length
+  const limit = settings.parallelism === 0 ? Infinity : settings.parallelism - taken
   for (const entry of [...unassigned, ...nextSlots(context, update, limit)]) {
     if (!plan.fitsAll(() => replaceSlot(context, entry))) return
   }
