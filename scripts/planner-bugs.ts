@@ -28,8 +28,20 @@ const BUGS: Readonly<Record<string, SourceEdit>> = {
   /** An update does not count the replicas that it has already taken down. */
   'parallelism-ignored': {
     path: 'src/control/orchestrator/rolling-update.ts',
-    find: /settings\.parallelism - busy\.length/,
+    find: /settings\.parallelism - taken/,
     replacement: 'settings.parallelism',
+  },
+  /** A replica that is added or fails over during a canary phase gets the version on trial. */
+  'canary-spreads': {
+    path: 'src/control/orchestrator/slots.ts',
+    find: /seed\.mayBeCanary === true \? source : promotedService\(source\)/,
+    replacement: 'source',
+  },
+  /** An update replaces the slots outside the canary nodes before its promotion. */
+  'promotion-ignored': {
+    path: 'src/control/orchestrator/rolling-update.ts',
+    find: /awaitsPromotion\(context, slot\) \|\| /,
+    replacement: '',
   },
   /** A drain stops a database with a standby before its data has been copied. */
   'standby-does-not-move': {

@@ -10,7 +10,7 @@ import { isPinned, rebalancesAutomatically } from '../../../store/specs/service-
 import { findPair } from '../../../store/specs/standby.ts'
 import type { Node } from '../../../store/tables/nodes.ts'
 import type { Service } from '../../../store/tables/services.ts'
-import type { Task } from '../../../store/tables/tasks.ts'
+import { slotKey, type Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { slotKeyOf } from '../../indexes/slot-index.ts'
 import { isCanaryNode, isOnTrial } from '../../orchestrator/canaries.ts'
@@ -19,7 +19,7 @@ import { isGlobal, iterationOf } from '../../orchestrator/service-mode.ts'
 import { isLost } from '../../orchestrator/slots.ts'
 import { updateSettings } from '../../orchestrator/update-settings.ts'
 import { isStandby, isUnassigned, shouldRun } from '../../task-state.ts'
-import { excuseFor, groupsOf, isServed, wantedSlots } from './gaps.ts'
+import { excuseFor, groupsOf, isServed, wantedSlots, type WantedSlot } from './gaps.ts'
 import {
   allows,
   hasRoom,
@@ -44,6 +44,12 @@ interface Stop {
   readonly node: Node
   /** The other tasks of its slot that should run. */
   readonly others: readonly Task[]
+}
+
+/** A slot that is not running, and has had no excuse since `sinceMs`. */
+interface Gap {
+  readonly slot: WantedSlot
+  readonly sinceMs: number
 }
 
 /** The causes that are not a matter of choice. */
@@ -93,8 +99,8 @@ class AvailabilityOracle {
   readonly #changedMs = new Map<string, number>()
   /** Service ID → the slots that the leader has taken down by choice, until they run or fail. */
   readonly #takenDown = new Map<string, Set<ReturnType<typeof slotKeyOf>>>()
-  /** The name of each slot that is not running without an excuse → since when. */
-  #gaps = new Map<string, number>()
+  /** By the name of the slot. An event that affects the slot starts its time again. */
+  #gaps = new Map<string, Gap>()
   /** The nodes that have been unreachable. */
   readonly #returned = new Set<string>()
   #hasRestartedLeader = false
@@ -114,8 +120,9 @@ class AvailabilityOracle {
       for (const { id } of changes) this.#changedMs.set(id, clock.monotonicMs())
     })
     afterEachStep.push(() => this.#checkGaps())
-    world.afterEachEvent.push((type) => {
-      this.#gaps.clear()
+    world.afterEachEvent.push((type, subject) => {
+      for (const [name, { slot }] of this.#gaps)
+        if (subject === undefined || dependsOn(store, slot, subject)) this.#gaps.delete(name)
       this.#hasRestartedLeader ||= type === 'restart leader'
     })
   }
@@ -174,7 +181,8 @@ class AvailabilityOracle {
     // A slot whose new task fits nowhere does not hold up one whose new task does.
     const place = { service, slot: task.slot, site: task.site }
     const fits = store.list('nodes').some((n) => suits(place, n) && hasRoom(store, place, n))
-    const isHeldUp = (each: Task): boolean => isLost(store, each) || (fits && isUnassigned(each))
+    const isHeldUp = (each: Task): boolean =>
+      isLost(store, each) || (fits && isUnassigned(each) && each.status.err !== undefined)
     const down = slots.values().filter((key) => {
       return live.some((each) => slotKeyOf(each) === key && !isHeldUp(each))
     })
@@ -190,20 +198,34 @@ class AvailabilityOracle {
     if (nowMs < this.#checkAtMs) return
     this.#checkAtMs = nowMs + GAP_CHECK_MS
     const isAnyAway = store.list('nodes').some(({ id }) => unreachable.has(id))
-    const gaps = new Map<string, number>()
+    const gaps = new Map<string, Gap>()
     for (const slot of store.list('services').flatMap((each) => wantedSlots(world, each))) {
       // After a restart of the leader, a task with data waits an hour for its node.
       const isPatient = this.#hasRestartedLeader && volumeOf(slot.service.spec) !== undefined
       const isSettled = ({ id }: Node): boolean =>
         !isAnyAway || !(isPatient || this.#returned.has(id))
       if (isServed(world, slot) || excuseFor(world, slot, isSettled) !== undefined) continue
-      const sinceMs = this.#gaps.get(slot.name) ?? nowMs
-      gaps.set(slot.name, sinceMs)
+      const sinceMs = this.#gaps.get(slot.name)?.sinceMs ?? nowMs
+      gaps.set(slot.name, { slot, sinceMs })
       const reasons = slot.tasks.map(({ status }) => status.err ?? status.state).join('; ')
       ok(nowMs - sinceMs < RECOVERY_MS, `availability: ${slot.name} stays down (${reasons})`)
     }
     this.#gaps = gaps
   }
+}
+
+/** Whether `subject` names a service that uses the slot's volume, or a node that the slot uses. */
+function dependsOn(store: StoreView, slot: WantedSlot, subject: string): boolean {
+  const tasks = store.find(
+    'tasks',
+    'slot',
+    slotKey({ serviceId: slot.service.id, slot: slot.slot }),
+  )
+  return [
+    ...[slot.service, ...sharers(store, slot.service)].map(({ spec }) => spec.Name),
+    ...tasks.map(({ nodeId }) => nodeId),
+    recordOf(store, slot)?.current.nodeId,
+  ].includes(subject)
 }
 
 function isRebalancing({ spec, rebalanceRequest, rebalanceStatus }: Service): boolean {

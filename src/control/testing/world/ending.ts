@@ -3,6 +3,7 @@ import { deepStrictEqual, ok } from 'node:assert/strict'
 import { siteOf } from '../../../store/specs/node-labels.ts'
 import { successorTaskId } from '../../../store/specs/restart-policy.ts'
 import { findPair, pairDefinedBy, partnerOf, wantsStandby } from '../../../store/specs/standby.ts'
+import { VOLUME_COPY_LABEL } from '../../../store/specs/service-labels.ts'
 import type { Node } from '../../../store/tables/nodes.ts'
 import type { Service } from '../../../store/tables/services.ts'
 import { lacksData, slotKey, type Task } from '../../../store/tables/tasks.ts'
@@ -126,8 +127,10 @@ function problemsOf(world: World, service: Service): string[] {
   const { Name: name } = service.spec
   const slots = wantedSlots(world, service)
   const isExcused = (slot: WantedSlot): boolean => excuseFor(world, slot, () => true) !== undefined
-  // An update stalls at a slot whose new task has nowhere to go.
+  // An update stalls at a slot whose new task has nowhere to go, unless it is beyond the capacity.
   const isStalled = slots.some((slot) => {
+    const fits = slot.nodes.some((node) => hasRoom(store, slot, node))
+    if (!fits && slot.tasks.every(isUnassigned)) return false
     const isWaiting = slot.tasks.some(
       (task) => task.status.state !== 'running' || isDirty(store, service, task),
     )
@@ -194,6 +197,7 @@ export async function assertAtRest(world: World): Promise<void> {
   await applyEvent(world, ['restart leader'])
   await world.wait(2_000)
   const decisions = (): object[] => [
+    ...store.list('services').flatMap((service) => versionsAtRest(world, service)),
     ...store.list('tasks').map(({ id, nodeId, desiredState }) => ({ id, nodeId, desiredState })),
     ...store.list('slotVolumes').map(({ id, current }) => ({ id, current })),
   ]
@@ -206,6 +210,16 @@ export async function assertAtRest(world: World): Promise<void> {
     const notice = dataNotice(store, record, record.current.nodeId)
     ok(notice === undefined, `data: a notice has come back: ${notice?.message}`)
   }
+}
+
+/** A service's objects may only be rewritten at rest to record the regular copies of its data. */
+function versionsAtRest({ swarm }: World, service: Service): object[] {
+  const isCopied = sharers(swarm.store, service).some(
+    ({ spec: { Labels = {} } }) => VOLUME_COPY_LABEL in Labels || wantsStandby(Labels),
+  )
+  const records = swarm.store.list('slotVolumes').filter((each) => each.serviceId === service.id)
+  const objects = isCopied ? [service] : [service, ...swarm.tasks(service.id), ...records]
+  return objects.map(({ id, meta }) => ({ id, version: meta.version }))
 }
 
 export async function assertRemovable(world: World): Promise<void> {

@@ -220,27 +220,39 @@ export function anyEventOf(types: readonly EventType[]): fc.Arbitrary<Event> {
 
 export async function applyEvent(world: World, event: Event): Promise<void> {
   if (event[0] === 'wait') return world.wait(event[1])
-  if (event[0] === 'deploy') deploy(world.swarm, event[1])
-  else await applyEffect(world, event[0], event[1] ?? 0, event[2] ?? 0)
-  for (const listener of world.afterEachEvent) listener(event[0])
-}
-
-function applyEffect(world: World, type: EventType, target: string | number, variant: number) {
+  const notify = (subject?: string): void => {
+    for (const listener of world.afterEachEvent) listener(event[0], subject)
+  }
+  if (event[0] === 'deploy') {
+    deploy(world.swarm, event[1])
+    return notify(event[1].name)
+  }
   const { store } = world.swarm
-  if (isIn(ON_SWARM, type)) return ON_SWARM[type](world, Number(target))
-  if (isIn(ON_SERVICE, type)) {
+  const [type, target = 0, variant = 0] = event
+  if (isIn(ON_SWARM, type)) {
+    await ON_SWARM[type](world, Number(target))
+    notify()
+  } else if (isIn(ON_SERVICE, type)) {
     const names = store.list('services').map(({ spec }) => spec.Name)
     const [service] = store.find('services', 'name', choose(names.toSorted(), target) ?? '')
-    return service && ON_SERVICE[type](world, service, variant)
+    if (service === undefined) return
+    ON_SERVICE[type](world, service, variant)
+    notify(service.spec.Name)
+  } else {
+    const nodeId = choose(targetNodes(world, type), target)
+    if (nodeId === undefined) return
+    const effect: Effect<string> = isIn(ON_NODE, type) ? ON_NODE[type] : ON_WORKER[type]
+    effect(world, nodeId, variant)
+    notify(type === 'cut uplink' ? undefined : nodeId)
   }
-  // The nodes that have a slot's data are hit more often.
+}
+
+/** The nodes that have a slot's data are listed several times, so that they are hit more often. */
+function targetNodes({ swarm: { store }, nodes }: World, type: EventType): string[] {
   const homes = store.list('slotVolumes').flatMap((r) => (r.serviceId ? r.current.nodeId : []))
-  const nodeIds = [...homes, ...homes, ...homes, ...world.nodes.keys()].filter(
+  return [...homes, ...homes, ...homes, ...nodes.keys()].filter(
     (id) => store.get('nodes', id) !== undefined && (id !== LEADER || isIn(ON_NODE, type)),
   )
-  const effect: Effect<string> = isIn(ON_NODE, type) ? ON_NODE[type] : ON_WORKER[type]
-  const nodeId = choose(nodeIds, target)
-  return nodeId && effect(world, nodeId, variant)
 }
 
 function isIn<T extends object>(table: T, key: PropertyKey): key is keyof T {

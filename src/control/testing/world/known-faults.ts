@@ -4,6 +4,7 @@
  * way is drawn again. Remove an entry together with its fault.
  */
 import { AssertionError } from 'node:assert'
+import { isDeepStrictEqual } from 'node:util'
 import { slotKey } from '../../../store/tables/tasks.ts'
 import type { Action } from '../../../store/transactions/transaction.ts'
 import type { StoreView } from '../../../store/view.ts'
@@ -28,15 +29,12 @@ export const KNOWN_FAULTS: Readonly<Record<string, KnownFault>> = {
         ['deploy', { name: 'web', replicas: 3, avoids: 'n2', volume: 'a' }],
       ],
     },
-    explains: (error, store) =>
-      missedActions(error).some((action) => {
-        const task = store.get('tasks', idOf(action))
-        const service = store.get('services', task?.serviceId ?? '')
-        const node = store.get('nodes', task?.nodeId ?? '')
-        if (task === undefined || service === undefined || node === undefined) return false
-        const own = { ...service.spec, TaskTemplate: task.spec }
-        return allows(own, node) && !allows(service.spec, node)
-      }),
+    explains(error, store) {
+      const actions = missedActions(error)
+      const evictions = actions.filter((action) => isEarlyEviction(store, action))
+      const slots = new Set(evictions.map((action) => slotOf(store, action)))
+      return slots.size > 0 && actions.every((action) => slots.has(slotOf(store, action)))
+    },
   },
   "a slot's volume record is brought up to date before its next task starts": {
     scenario: {
@@ -54,13 +52,10 @@ export const KNOWN_FAULTS: Readonly<Record<string, KnownFault>> = {
         ['deploy', { name: 'db', volume: 'a' }],
       ],
     },
-    explains: (error, store) =>
-      missedActions(error).some((action) => {
-        if (action.type !== 'update' && action.type !== 'create') return false
-        if (action.table !== 'slotVolumes') return false
-        const tasks = store.find('tasks', 'slot', slotKey(action.object)).filter(shouldRun)
-        return tasks.length > 0 && !tasks.some(isTrying)
-      }),
+    explains(error, store) {
+      const actions = missedActions(error)
+      return actions.length > 0 && actions.every((action) => isLateRecord(store, action))
+    },
   },
 }
 
@@ -70,7 +65,37 @@ function missedActions(error: Error): readonly Action[] {
   return isMissed ? (error.actual as Action[]) : []
 }
 
-function idOf(action: Action): string {
-  if (action.type === 'update') return action.object.id
-  return action.type === 'desireTask' ? action.id : ''
+/** Whether the action shuts down a task that only its service's new constraints exclude. */
+function isEarlyEviction(store: StoreView, action: Action): boolean {
+  if (action.type !== 'update' || action.table !== 'tasks') return false
+  const task = store.get('tasks', action.object.id)
+  const service = store.get('services', action.object.serviceId)
+  const node = store.get('nodes', action.object.nodeId)
+  if (task === undefined || service === undefined || node === undefined) return false
+  const isStopped = shouldRun(task) && action.object.desiredState === 'shutdown'
+  const own = { ...service.spec, TaskTemplate: task.spec }
+  return isStopped && allows(own, node) && !allows(service.spec, node)
+}
+
+/** Whether the action records other volumes for a slot that has a task, and involves no move. */
+function isLateRecord(store: StoreView, action: Action): boolean {
+  if (action.type !== 'update' && action.type !== 'create') return false
+  if (action.table !== 'slotVolumes') return false
+  const { id, current, move } = action.object
+  const stored = store.get('slotVolumes', id)
+  if (move !== undefined || stored?.move !== undefined) return false
+  if (isDeepStrictEqual(current.volumes, stored?.current.volumes)) return false
+  const tasks = store.find('tasks', 'slot', slotKey(action.object)).filter(shouldRun)
+  return tasks.length > 0 && !tasks.some(isTrying)
+}
+
+/** Returns the key of the slot whose task or volume record the action changes. */
+function slotOf(store: StoreView, action: Action): string | undefined {
+  if (action.type === 'desireTask') {
+    const task = store.get('tasks', action.id)
+    return task && slotKey(task)
+  }
+  if (action.type !== 'update' && action.type !== 'create') return undefined
+  const isOfSlot = action.table === 'tasks' || action.table === 'slotVolumes'
+  return isOfSlot ? slotKey(action.object) : undefined
 }

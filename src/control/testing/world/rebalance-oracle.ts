@@ -39,11 +39,13 @@ export class RebalanceOracle {
   async assertEndsBalanced(): Promise<void> {
     const world = this.#world
     const { swarm } = world
-    const services = swarm.store.list('services').filter((service) => {
-      const isWanted =
-        this.#requested.has(service.id) || rebalancesAutomatically(service.spec.Labels)
-      return isWanted && ineligibleReason(service.spec) === undefined
-    })
+    const wanted = swarm.store
+      .list('services')
+      .filter(({ id, spec }) => this.#requested.has(id) || rebalancesAutomatically(spec.Labels))
+    const services = wanted.filter(({ spec }) => ineligibleReason(spec) === undefined)
+    // A service may have become ineligible after its request.
+    for (const service of wanted.filter((each) => !services.includes(each)))
+      assert(!isUnderWay(service), `rebalancing: the ineligible ${service.spec.Name} is stuck`)
     if (services.length === 0) return
     world.setDisk(world.join(siteOf(swarm.store.get('nodes', 'n1')) || '-'), 'ssd')
     await world.wait(100)
@@ -60,14 +62,13 @@ export class RebalanceOracle {
   #imbalance(service: Service): string | undefined {
     const world = this.#world
     const { store } = world.swarm
-    const { id, spec, rebalanceRequest, rebalanceStatus } = service
+    const { id, spec, rebalanceStatus } = service
     // Nothing moves until every replica is running and up to date.
     const isWhole = wantedSlots(world, service).every((slot) => {
       return isServed(world, slot) && !slot.tasks.some((task) => isDirty(store, service, task))
     })
     if (!isWhole) return undefined
-    if (rebalanceRequest !== undefined || rebalanceStatus?.state === 'running')
-      return `${spec.Name} is stuck: ${rebalanceStatus?.message}`
+    if (isUnderWay(service)) return `${spec.Name} is stuck: ${rebalanceStatus?.message}`
     const replicas = perNode(world.swarm.running(id))
     for (const { nodes } of groupsOf(store, service)) {
       const most = Math.max(...nodes.map((node) => replicas[node.id] ?? 0))
@@ -103,6 +104,10 @@ export class RebalanceOracle {
       this.#world.fail(`${subject} moved together with ${length} other replicas`)
     this.#moves.push(task)
   }
+}
+
+function isUnderWay({ rebalanceRequest, rebalanceStatus }: Service): boolean {
+  return rebalanceRequest !== undefined || rebalanceStatus?.state === 'running'
 }
 
 /** The label alone must do, unless a task has failed while it moved, which bans its node. */

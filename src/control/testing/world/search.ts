@@ -5,8 +5,8 @@ import { KNOWN_FAULTS } from './known-faults.ts'
 import { runScenario, type Scenario } from './scenario.ts'
 import type { World } from './world.ts'
 
-/** How many worlds each test run draws. */
-export const SEARCH = { seed: TEST_SEED, numRuns: 60, unbiased: true }
+/** How many worlds each test run draws, and which share of them known faults may have redrawn. */
+export const SEARCH = { seed: TEST_SEED, numRuns: 60, maxSkipsPerRun: 0.15, unbiased: true }
 
 /** The invariants hold in every scenario, unless it meets a known fault. */
 export function invariantsHold(

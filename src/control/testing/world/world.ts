@@ -7,8 +7,11 @@ import { FakeFleet } from '../fake-fleet.ts'
 export const LEADER = 'n0'
 
 export class World extends FakeFleet {
-  /** Called after each event other than a wait, with the event's type. */
-  readonly afterEachEvent: ((type: string) => void)[] = []
+  /**
+   * Called after each event other than a wait. `subject` is the name of the service or the ID of
+   * the node that it has hit, and is undefined if it has hit a whole site or the swarm.
+   */
+  readonly afterEachEvent: ((type: string, subject: string | undefined) => void)[] = []
   /** Called when an operator is about to dismiss notices, or has chosen a slot's data. */
   onOperator: ((action: 'dismiss' | 'choose') => void) | undefined
 
