@@ -129,7 +129,10 @@ identityTest('a short-lived certificate is renewed, and its expiry is reported',
   const status = async () => (await skein(worker, 'status')).stdout
   hosts.setLink(1, 'down')
   await until('the problem', async () => /\/web has expired/.test(await status()))
-  t.regex((await skein(worker, 'info')).stderr, /\/web has expired: .*no manager is reachable/)
+  // The certificate may expire before the worker notices that the link is down.
+  await until('its cause', async () =>
+    /\/web has expired: .*no manager is reachable/.test((await skein(worker, 'info')).stderr),
+  )
   hosts.setLink(1, 'up')
   await until('a renewal', async () => !(await status()).includes('/web'), 60_000)
 })

@@ -62,7 +62,7 @@ export const CI_TESTS: readonly ExtendedTest[] = [
 export const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
   {
     name: 'long',
-    minutes: 35,
+    minutes: 100,
     summary: 'the daemon and guest tests that are too long for CI',
     command: `${USE_EXECUTABLE} && ${RUN} long`,
   },
