@@ -212,6 +212,12 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
     ['exclude', 'n1'],
     wait(40_000),
   ),
+  "a primary's last writes are lost with its disk": onPair(
+    [0, 0],
+    wait(40_000),
+    ['replace disk', 'n1'],
+    wait(20_000),
+  ),
   "a node's site changes again while the plan for the first change is in flight": {
     sites: 'aabbc',
     latencyMs: 35,

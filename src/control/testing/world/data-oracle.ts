@@ -73,13 +73,18 @@ export class DataOracle {
   /** Call once the swarm has converged. */
   assertSettled(): void {
     const { disks, containers } = this.#world
-    assert(this.#hasLostDisk || disks.lostWriters().length === 0, 'data: writes were destroyed')
+    const destroyed = disks.lostWriters()
+    assert(this.#hasLostDisk || destroyed.length === 0, 'data: writes were destroyed')
     for (const task of containers) {
       const name = this.#nameOf(task)
       if (name === undefined) continue
       const [key, isReported] = [keyOf(task, name), this.#isReported(task)]
       const displaced = this.#displaced.get(key)
-      const isComplete = displaced === undefined || disks.hasWritesOf(task, displaced.id)
+      // A pair's lasting notice is about data that was set aside, and a lost disk leaves none.
+      const isComplete =
+        displaced === undefined ||
+        destroyed.includes(displaced.id) ||
+        disks.hasWritesOf(task, displaced.id)
       assert(isComplete || isReported, `data: the pair of ${key} lacks writes, and nothing says so`)
       assert(!isReported || this.#mayHaveLoss(task, name), `data: ${key} has a false notice`)
       // An operator may have had another slot on this node start empty on the same name.

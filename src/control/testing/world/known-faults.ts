@@ -10,7 +10,7 @@ import type { Action } from '../../../store/transactions/transaction.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { isTrying } from '../../standbys/pair-state.ts'
 import { shouldRun } from '../../task-state.ts'
-import { allows } from './room.ts'
+import { allows, recordOf } from './room.ts'
 import type { Scenario } from './scenario.ts'
 
 interface KnownFault {
@@ -57,6 +57,29 @@ export const KNOWN_FAULTS: Readonly<Record<string, KnownFault>> = {
       return actions.length > 0 && actions.every((action) => isLateRecord(store, action))
     },
   },
+  'an unused slot joins the site to which a drain has moved its data': {
+    scenario: {
+      sites: '-a',
+      events: [
+        ['pause', 'n0'],
+        ['pause', 'n2'],
+        ['deploy', { name: 'db', volume: 'a' }],
+        ['wait', 600],
+        ['activate', 'n2'],
+        [
+          'deploy',
+          { name: 'db', labels: ['skein.replicas-per-site=1', 'skein.volumes=move'], volume: 'b' },
+        ],
+        ['wait', 600],
+        ['drain', 'n1'],
+        ['wait', 12_000],
+      ],
+    },
+    explains(error, store) {
+      const actions = missedActions(error)
+      return actions.length > 0 && actions.every((action) => addsUnusedSlots(store, action))
+    },
+  },
 }
 
 /** Returns the work that an idle planner has missed, if that is what the error is about. */
@@ -87,6 +110,22 @@ function isLateRecord(store: StoreView, action: Action): boolean {
   if (isDeepStrictEqual(current.volumes, stored?.current.volumes)) return false
   const tasks = store.find('tasks', 'slot', slotKey(action.object)).filter(shouldRun)
   return tasks.length > 0 && !tasks.some(isTrying)
+}
+
+/** Whether the action only adds slots to a service's sites, each with data and without a task. */
+function addsUnusedSlots(store: StoreView, action: Action): boolean {
+  if (action.type !== 'update' || action.table !== 'services') return false
+  const service = store.get('services', action.object.id)
+  if (service === undefined) return false
+  // The action leaves out the fields that the store fills in.
+  const { siteSlots: before = [], meta: _meta, previousSpec: _previous, ...stored } = service
+  const { siteSlots: after = [], ...planned } = action.object
+  const known = new Set(before.flatMap(({ slots }) => slots))
+  const added = after.flatMap(({ slots }) => slots).filter((slot) => !known.has(slot))
+  const isUnused = (slot: number): boolean =>
+    recordOf(store, { service, slot }) !== undefined &&
+    !store.find('tasks', 'slot', slotKey({ serviceId: service.id, slot })).some(shouldRun)
+  return isDeepStrictEqual(planned, stored) && added.length > 0 && added.every(isUnused)
 }
 
 /** Returns the key of the slot whose task or volume record the action changes. */

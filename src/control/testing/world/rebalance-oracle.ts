@@ -63,11 +63,12 @@ export class RebalanceOracle {
     const world = this.#world
     const { store } = world.swarm
     const { id, spec, rebalanceStatus } = service
-    // Nothing moves until every replica is running and up to date.
+    // Nothing moves until every replica is running and up to date, but a move must end.
+    const isMoving = rebalanceStatus?.moves.some(({ state }) => state === 'moving') === true
     const isWhole = wantedSlots(world, service).every((slot) => {
       return isServed(world, slot) && !slot.tasks.some((task) => isDirty(store, service, task))
     })
-    if (!isWhole) return undefined
+    if (!isWhole && !isMoving) return undefined
     if (isUnderWay(service)) return `${spec.Name} is stuck: ${rebalanceStatus?.message}`
     const replicas = perNode(world.swarm.running(id))
     for (const { nodes } of groupsOf(store, service)) {
