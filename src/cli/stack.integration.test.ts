@@ -375,7 +375,7 @@ test('a stack is deployed with a warning if the daemon cannot validate it', asyn
     }
     const options = { socketPath: fixture.socketPath, method, path, headers }
     request.pipe(
-      httpRequest(options, (reply) => {
+      httpRequest({ ...options, agent: false }, (reply) => {
         reply.pipe(response.writeHead(reply.statusCode ?? 500, reply.headers))
       }),
     )

@@ -138,7 +138,7 @@ class TestDaemon {
     else if (!pathname.endsWith('/build')) {
       const options = { socketPath: this.fixture.socketPath, method, path, headers }
       request.pipe(
-        httpRequest(options, (reply) =>
+        httpRequest({ ...options, agent: false }, (reply) =>
           reply.pipe(response.writeHead(reply.statusCode ?? 0, reply.headers)),
         ),
       )
