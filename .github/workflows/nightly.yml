@@ -18,6 +18,7 @@ jobs:
       matrix:
         suite:
           - long
+          - long-slice
           - dockerd
           - software
           - chaos
