@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
-import { ROOT, api, skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
+import { api, skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { at, defined } from '../../src/base/assert.ts'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { findMissingContainerSupport } from '../../src/runtime/testing/executors.ts'
@@ -11,7 +11,7 @@ import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { runningTasks } from '../harness/running-tasks.ts'
 import { IMAGE, type TaskJson } from '../harness/swarm.ts'
 import { fetchIdentity, workloadClient, workloadSocket } from '../harness/workload-api.ts'
-import { CLOCK_AT_1970 } from '../harness/wrong-clock.ts'
+import { CLOCK_AT_1970, FROM_SOURCES } from '../harness/wrong-clock.ts'
 
 const missing = firstMissing('namespaces', 'nftables') ?? (await findMissingContainerSupport())
 const identityTest = testUnless(missing).serial
@@ -22,9 +22,6 @@ const SLEEP = ['--stop-grace-period', '1ms', '--entrypoint', 'sleep', IMAGE, '60
 const managerEnv: Record<string, string> = {}
 const workerEnv: Record<string, string> = {}
 
-/** The single executable ignores the wrong clock, so the daemons run from the checkout. */
-const program = { command: [join(ROOT, 'skein')], flags: ['--isolation', 'copy'] }
-
 let hosts: TestHosts
 let swarm: HostSwarm
 let manager: Daemon
@@ -34,8 +31,8 @@ test.before(async () => {
   if (missing !== undefined) return
   hosts = new TestHosts('idrn', '10.241.0', 2)
   swarm = new HostSwarm(hosts, 2, [
-    { env: managerEnv, program },
-    { env: workerEnv, program },
+    { env: managerEnv, program: FROM_SOURCES },
+    { env: workerEnv, program: FROM_SOURCES },
   ])
   manager = swarm.node(0)
   worker = swarm.node(1)

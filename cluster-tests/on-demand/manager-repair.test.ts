@@ -2,10 +2,10 @@
 import test from 'ava'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { TestSwarm } from '../harness/swarm.ts'
-import { CLOCK_AT_1970 } from '../harness/wrong-clock.ts'
+import { CLOCK_AT_1970, FROM_SOURCES } from '../harness/wrong-clock.ts'
 
 test('a candidate replaces a dead leader, and the swarm survives another loss', async (t) => {
-  await using swarm = new TestSwarm(4, 223, [{}, {}, { env: CLOCK_AT_1970 }])
+  await using swarm = new TestSwarm(4, 223, [{}, {}, { env: CLOCK_AT_1970, program: FROM_SOURCES }])
   await swarm.start()
   await swarm.form(3)
   const survivor = swarm.node(1)

@@ -7,7 +7,7 @@ import { AT_SITE, SITE_NEEDS, Site } from '../harness/site.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import { timelineOf, untilEntries } from '../harness/timeline.ts'
 import { WebhookReceiver } from '../harness/webhook-receiver.ts'
-import { CLOCK_AT_1970 } from '../harness/wrong-clock.ts'
+import { CLOCK_AT_1970, FROM_SOURCES } from '../harness/wrong-clock.ts'
 
 const test = testRequiring(...SITE_NEEDS).serial
 
@@ -148,7 +148,7 @@ test('workers record failovers, an OOM kill and a full disk, and a reboot sends 
 })
 
 test('the entries of a worker whose clock shows 1970 get the right times', async (t) => {
-  await using swarm = new TestSwarm(2, 248, [{}, { env: CLOCK_AT_1970 }])
+  await using swarm = new TestSwarm(2, 248, [{}, { env: CLOCK_AT_1970, program: FROM_SOURCES }])
   const startedMs = Date.now()
   await swarm.start()
   await swarm.form(1)

@@ -6,19 +6,17 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import ava from 'ava'
-import { ROOT, SKEIN, api, run, until } from '../../scripts/daemon-process.ts'
+import { SKEIN, api, run, until } from '../../scripts/daemon-process.ts'
 import { makeDemoImage } from '../../scripts/make-image.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { runInProcess } from '../../src/cli/testing/skein.ts'
 import { TestSwarm } from '../harness/swarm.ts'
-import { CLOCK_AT_1970 } from '../harness/wrong-clock.ts'
+import { CLOCK_AT_1970, FROM_SOURCES } from '../harness/wrong-clock.ts'
 
 const test = ava.serial
 const cosignTest = testRequiring('cosign').serial
 
-/** The single executable ignores `NODE_OPTIONS`, so the worker always runs from the checkout. */
-const program = { command: [join(ROOT, 'skein')], flags: ['--isolation', 'copy'] }
-const swarm = new TestSwarm(2, 230, [{}, { env: CLOCK_AT_1970, program }])
+const swarm = new TestSwarm(2, 230, [{}, { env: CLOCK_AT_1970, program: FROM_SOURCES }])
 const [manager, worker] = [swarm.node(0), swarm.node(1)]
 const path = (...names: readonly string[]): string => join(swarm.directory, ...names)
 
