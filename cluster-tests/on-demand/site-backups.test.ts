@@ -33,7 +33,7 @@ testRequiring('root', 'mounts', 'restic').serial(
     await repository.restic('init')
     const isDone = async (): Promise<boolean> => (await listSnapshots(leeds, 'data')).length === 2
     await until('a snapshot of each site', isDone, BACKUP_TIMEOUT_MS)
-    const [, id = ''] = /^(\w+) .* db\.2 +n2 +york$/m.exec(await ok('volume', 'snapshots')) ?? []
+    const [, id = ''] = /^(\w+) .* db\.2 +n2 +york\b/m.exec(await ok('volume', 'snapshots')) ?? []
     t.regex(await ok('volume', 'ls', '--all-nodes'), /^data +n1 +live .*\ndata +n2 +live /m)
 
     await ok('service', 'update', '--detach', '--label-add', 'skein.replicas-per-site=0', 'db')
