@@ -1,6 +1,5 @@
 /** Follows identities through renewals, changes of the label, a locked manager and wrong clocks. */
 import { existsSync } from 'node:fs'
-import { join } from 'node:path'
 import test from 'ava'
 import { api, skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { at, defined } from '../../src/base/assert.ts'
