@@ -107,7 +107,13 @@ test.serial('a relay that dies silently is replaced by another', async (t) => {
   net.setNode(relay, 'blackhole')
   // Until C has noticed too, it may close the new tunnel as a duplicate.
   await until(() => net.path(A, C) === other && net.path(C, A) === other)
-  const response = await net.mesh(A).request(net.id(C), unchecked('who'), 1)
+  // Both ends may have opened a tunnel, and a request on the one that is then closed fails.
+  let response: unknown
+  await until('an answer', async () => {
+    const request = net.mesh(A).request(net.id(C), unchecked('who'), 1)
+    response = await request.catch((error: unknown) => t.log(error))
+    return response !== undefined
+  })
   t.deepEqual(response, { body: 1, from: net.id(A), me: net.id(C) })
 })
 
