@@ -50,6 +50,7 @@ import type { LoopHandle } from '../../../store/loops/loop.ts'
 
 const DAY_MS = 86_400_000
 const WEB_ID = 'spiffe://cluster.skein/shop/web'
+const FAILED = { state: 'failed', timestamp: FIXTURE_TIME, message: '' } as const
 
 function newPublicKey(namedCurve = 'P-256'): Uint8Array {
   return generateKeyPairSync('ec', { namedCurve }).publicKey.export({ type: 'spki', format: 'der' })
@@ -240,7 +241,7 @@ test('a node gets identities only for its own live tasks that have the label', a
   const swarm = await setUp(t)
   const { issuer, clock } = swarm
   swarm.addTask('plain', { spec: taskSpec() })
-  swarm.addTask('ended', { status: { state: 'failed', timestamp: FIXTURE_TIME, message: '' } })
+  swarm.addTask('ended', { serviceId: 'other', status: FAILED })
   swarm.addTask('orphan', { nodeId: 'removed' })
   const cases = [
     ['web', 'm', /not assigned to node m/],
@@ -260,6 +261,25 @@ test('a node gets identities only for its own live tasks that have the label', a
   const early = issuer.x509({ taskId: 'job', publicKey }, 'w')
   swarm.addTask('job', { desiredState: 'complete' })
   t.is((await early).spiffeId, WEB_ID)
+})
+
+test('a request that names an ended task is granted while its node runs a successor', async (t) => {
+  const swarm = await setUp(t)
+  const serviceId = 'restarted'
+  const request = { taskId: 'first', publicKey, audience: ['db'] }
+  const renamed = taskSpec({ RunOptions: { identity: '/shop/renamed' } })
+  swarm.addTask('first', { serviceId, status: FAILED })
+  swarm.addTask('failed', { serviceId, status: FAILED })
+  swarm.addTask('moved', { serviceId, nodeId: 'm' })
+  swarm.addTask('stopping', { serviceId, desiredState: 'shutdown' })
+  swarm.addTask('renamed', { serviceId, spec: renamed })
+  const rejection = { code: 'PERMISSION_DENIED', message: /task first .* has ended/ }
+  await t.throwsAsync(swarm.issuer.x509(request, 'w'), rejection)
+  await t.throwsAsync(swarm.issuer.jwt(request, 'w'), rejection)
+
+  swarm.addTask('successor', { serviceId })
+  t.is((await swarm.issuer.x509(request, 'w')).spiffeId, WEB_ID)
+  t.is((await swarm.issuer.jwt(request, 'w')).spiffeId, WEB_ID)
 })
 
 test('a stopping task is refused a certificate, and gets tokens only briefly', async (t) => {

@@ -16,9 +16,10 @@ import { readAuthority, signerOf } from '../../../store/spiffe-authority.ts'
 import type { IdentityAuthority } from '../../../store/tables/identity-authority.ts'
 import { noDataKeyError } from '../../../store/tables/manager-keys.ts'
 import { CONTENT } from '../../../store/tables/secrets.ts'
-import { compareTaskStates, isTerminal, type Task } from '../../../store/tables/tasks.ts'
+import { isTerminal, type Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { waitUntil } from '../../../store/wait-until.ts'
+import { findActiveTask, isStopping } from '../active-task.ts'
 import { TOKEN_LIFETIME_MS, RootKeys } from './root-keys.ts'
 import { SigningTime } from './signing-time.ts'
 import type { JwtRequest, X509Request, JwtResponse, X509Response } from '../methods.ts'
@@ -117,13 +118,15 @@ export class Issuer {
     await waitUntil(this.#components, CATCH_UP_MS, () => {
       return Boolean(store.get('tasks', taskId)?.nodeId) && currentAuthority() !== undefined
     })
-    const task = store.get('tasks', taskId)
-    if (task?.nodeId !== from || store.get('nodes', from) === undefined) {
+    const named = store.get('tasks', taskId)
+    if (named?.nodeId !== from || store.get('nodes', from) === undefined) {
       throw denial(taskId, `it is not assigned to node ${from}`)
     }
-    const path = task.spec.RunOptions?.identity
+    const path = named.spec.RunOptions?.identity
     if (path === undefined) throw denial(taskId, 'it was not started with skein.identity=on')
-    if (isTerminal(task.status.state)) throw denial(taskId, 'it has ended')
+    // A node names a restarted task's predecessor until its own replica has the restart.
+    const task = isTerminal(named.status.state) ? findActiveTask(store, from, named) : named
+    if (task === undefined) throw denial(taskId, 'it has ended')
     const authority = currentAuthority()
     if (authority === undefined) {
       throw new SwarmError('UNAVAILABLE', 'identity: this manager does not have the authority yet')
@@ -148,11 +151,6 @@ export class Issuer {
     this.#keys = await RootKeys.open(root, content)
     return this.#keys
   }
-}
-
-/** The desired state of a job's task is `complete` for as long as it should run. */
-function isStopping({ desiredState }: Task): boolean {
-  return compareTaskStates(desiredState, 'complete') > 0
 }
 
 function isP256Key(bytes: Uint8Array): boolean {

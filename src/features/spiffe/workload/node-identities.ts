@@ -11,8 +11,9 @@ import { SerialQueue } from '../../../base/serial-queue.ts'
 import type { Mesh } from '../../../mesh/interfaces.ts'
 import type { TaskPlan } from '../../../runtime/executor.ts'
 import { shouldRestart } from '../../../store/specs/restart-policy.ts'
-import { compareTaskStates, isTerminal, type Task } from '../../../store/tables/tasks.ts'
+import { isTerminal, type Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
+import { findActiveTask } from '../active-task.ts'
 import { readTrustBundle } from '../trust-bundle.ts'
 import { Credential } from './credential.ts'
 import { GrpcServer } from './grpc-server.ts'
@@ -232,18 +233,11 @@ export class NodeIdentities {
 
   /**
    * Returns a task with the same identity that the managers know. They have not heard of a task
-   * that this node restarted while there was no leader. The desired state of a job's task is
-   * `complete`.
+   * that this node restarted while there was no leader.
    */
   #knownTaskId(task: Task): string {
     const { store, nodeId } = this.#components
-    const name = credentialName(task)
-    const known = store.find('tasks', 'nodeId', nodeId).find((other) => {
-      const isActive =
-        !isTerminal(other.status.state) && compareTaskStates(other.desiredState, 'complete') <= 0
-      return isActive && other.serviceId === task.serviceId && credentialName(other) === name
-    })
-    return (known ?? task).id
+    return (findActiveTask(store, nodeId, task) ?? task).id
   }
 }
 
