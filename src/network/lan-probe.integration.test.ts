@@ -12,6 +12,8 @@ for (const [prefix, suffix, remote] of [
     const router = await sandbox.addNetns()
     const [gateway, partner] = [`${prefix}1`, `${prefix}3`]
     run(`ip link add eth0 up type veth peer eth0 netns ${router}`)
+    // Otherwise the router might or might not be listed with its link-local address too.
+    run('ip link set eth0 addrgenmode none', router)
     run(`ip link set eth0 up && ip address add ${gateway}${suffix} dev eth0`, router)
     run(`ip address add ${prefix}2${suffix} dev eth0 && ip route add default via ${gateway}`)
     // The partner, its floating address, a client that is offline and a static entry.
@@ -36,5 +38,28 @@ for (const [prefix, suffix, remote] of [
     run('ip address flush dev eth0', router)
     t.false(await ask())
     t.regex(run(`ip neighbour show ${prefix}8`), /PERMANENT/)
+  })
+}
+
+for (const [partner, alias, gateway, neighbour] of [
+  ['fd61::3', '10.61.0.3', '10.61.0.1', '10.61.0.7'],
+  ['10.61.0.3', 'fd61::3', 'fe80::1', 'fd61::7'],
+]) {
+  kernelTest(`hosts of the other family count for a partner at ${partner}`, async (t, sandbox) => {
+    const { run } = sandbox
+    const router = await sandbox.addNetns()
+    run(`ip link add eth0 up type veth peer eth0 netns ${router}`)
+    run('ip link set eth0 addrgenmode none && ip link set eth0 up', router)
+    run(`ip address add ${gateway}${gateway.includes(':') ? '/64 nodad' : '/24'} dev eth0`, router)
+    for (const own of ['10.61.0.2/24', 'fd61::2/64 nodad', 'fe80::2/64 nodad'])
+      run(`ip address add ${own} dev eth0`)
+    run(`ip route add default via ${gateway} dev eth0`)
+    for (const host of [partner, alias, neighbour])
+      run(`ip neighbour add ${host} lladdr 02:00:00:00:00:0${host.at(-1)} nud reachable dev eth0`)
+    await using socket = await openSocketIn(sandbox)
+    const lan = (await findLan(socket, partner)) ?? t.fail('the LAN was not found')
+    const hosts = await knownHosts(socket, lan, partner)
+    t.deepEqual(hosts, [gateway, neighbour])
+    t.true(await anyHostAnswers({ socket, clock: systemClock }, { ...lan, hosts }, timeoutSignal()))
   })
 }

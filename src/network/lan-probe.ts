@@ -3,12 +3,13 @@
  * block. The kernel does the asking: a host's entry is deleted and then resolved again.
  */
 import { delay, type Clock } from '../base/clock.ts'
-import { blockContains, ipBlock, ipFamily } from '../base/ip-block.ts'
+import { blockContains, ipBlock } from '../base/ip-block.ts'
+import { dumpIfSupported } from './netlink/optional-dump.ts'
 import { decodeLink } from './netlink/rtnetlink/link-reply.ts'
 import { getLink } from './netlink/rtnetlink/link.ts'
 import { decodeNeighbour, deleteNeighbour, dumpNeighbours } from './netlink/rtnetlink/neighbour.ts'
 import { isReachableNeighbour, resolveNeighbour } from './netlink/rtnetlink/neighbour.ts'
-import { decodeRoute, dumpRoutes } from './netlink/rtnetlink/route.ts'
+import { decodeRoute, dumpRoutes, type Route } from './netlink/rtnetlink/route.ts'
 import type { NetlinkSocket } from './netlink/socket.ts'
 
 const MAIN_TABLE = 254
@@ -17,9 +18,10 @@ const POLL_MS = 50
 /** The kernel asks three times, a second apart. */
 const TIMEOUT_MS = 2_300
 
+/** Covers both address families: two nodes may link over IPv6 where only IPv4 has a gateway. */
 export interface Lan {
   readonly link: number
-  readonly subnet: string
+  readonly subnets: readonly string[]
   readonly gateways: readonly string[]
   /** The hosts on a bridge may be this machine's own guests, which answer without a cable. */
   readonly isBridge: boolean
@@ -27,30 +29,46 @@ export interface Lan {
 
 /** Returns the Ethernet network that has the address, if this host is attached to it. */
 export async function findLan(socket: NetlinkSocket, address: string): Promise<Lan | undefined> {
-  const messages = await socket.dump(dumpRoutes({ family: ipFamily(address) }))
-  const routes = messages.map(decodeRoute).filter(({ table }) => table === MAIN_TABLE)
+  const routes = await mainRoutes(socket)
   const [best] = routes
     .map((route) => ({ ...route, block: ipBlock(route.destination) }))
     .filter(({ block }) => block.prefix > 0 && blockContains(block, ipBlock(address)))
     .toSorted((a, b) => b.block.prefix - a.block.prefix || (a.metric ?? 0) - (b.metric ?? 0))
   if (best?.link === undefined || best.gateway !== undefined) return undefined
-  const { link, destination: subnet } = best
+  const { link } = best
   const [device] = (await socket.request(getLink(link))).map(decodeLink)
   if (!device?.macAddress) return undefined
-  const gateways = routes.flatMap((route) => (route.link === link ? (route.gateway ?? []) : []))
-  return { link, subnet, gateways, isBridge: device.kind === 'bridge' }
+  const own = routes.filter((route) => route.link === link)
+  const gateways = own.flatMap(({ gateway }) => gateway ?? [])
+  const subnets = own
+    .filter(({ gateway, destination }) => gateway === undefined && ipBlock(destination).prefix > 0)
+    .map(({ destination }) => destination)
+  return { link, subnets, gateways, isBridge: device.kind === 'bridge' }
+}
+
+async function mainRoutes(socket: NetlinkSocket): Promise<Route[]> {
+  const dumps = (['ipv4', 'ipv6'] as const).map((family) =>
+    dumpIfSupported(socket, dumpRoutes({ family, table: MAIN_TABLE })),
+  )
+  const routes = (await Promise.all(dumps)).flat().map(decodeRoute)
+  return routes.filter(({ table }) => table === MAIN_TABLE)
+}
+
+export function isOnLan({ subnets }: Lan, address: string): boolean {
+  return subnets.some((subnet) => blockContains(ipBlock(subnet), ipBlock(address)))
 }
 
 /** Returns the gateways and recent neighbours, without any address of the machine at `except`. */
 export async function knownHosts(
   socket: NetlinkSocket,
-  { link, subnet, gateways, isBridge }: Lan,
+  lan: Lan,
   except: string,
 ): Promise<readonly string[]> {
+  const { link, gateways, isBridge } = lan
   const entries = (await socket.dump(dumpNeighbours(link)))
     .toSorted((a, b) => Number(isReachableNeighbour(b)) - Number(isReachableNeighbour(a)))
     .flatMap((message) => decodeNeighbour(message) ?? [])
-    .filter(({ address }) => blockContains(ipBlock(subnet), ipBlock(address)))
+    .filter(({ address }) => isOnLan(lan, address))
     .toSorted((a, b) => b.macAddress.length - a.macAddress.length)
   const hosts = new Set([...gateways, ...(isBridge ? [] : entries.map(({ address }) => address))])
   const exceptMac = entries.find(({ address }) => address === except)?.macAddress

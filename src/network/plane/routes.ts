@@ -19,8 +19,7 @@
  */
 import { crc32 } from 'node:zlib'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
-import type { NetlinkMessage } from '../netlink/message.ts'
-import { isNetlinkError } from '../netlink/netlink-error.ts'
+import { dumpIfSupported } from '../netlink/optional-dump.ts'
 import { decodeRoute, deleteRoute, dumpRoutes, setRoute } from '../netlink/rtnetlink/route.ts'
 import type { Route } from '../netlink/rtnetlink/route.ts'
 import { TABLE_LOCAL, TABLE_MAIN } from '../netlink/rtnetlink/route-layout.ts'
@@ -350,19 +349,6 @@ export async function routingChecksum(socket: RouteSocket): Promise<number> {
     }
   }
   return checksum
-}
-
-/** Returns nothing if the kernel lacks the table, policy routing or the address family. */
-async function dumpIfSupported(
-  socket: RouteSocket,
-  request: NetlinkRequest,
-): Promise<readonly NetlinkMessage[]> {
-  try {
-    return await socket.dump(request)
-  } catch (error) {
-    if (isNetlinkError(error, 'ENOENT', 'EOPNOTSUPP', 'EAFNOSUPPORT')) return []
-    throw error
-  }
 }
 
 /** Returns the key that identifies a route. */

@@ -7,13 +7,13 @@ import type { MachineState, PartnerProbes } from '../../agent/standby/interfaces
 import type { Clock } from '../../base/clock.ts'
 import { deadline, discountingStalls, pause } from '../../base/deadline.ts'
 import { hasErrno } from '../../base/errors.ts'
-import { blockContains, formatIp, ipBlock, parseIp } from '../../base/ip-block.ts'
+import { formatIp, parseIp } from '../../base/ip-block.ts'
 import { loadNative } from '../../host/addon.ts'
 import { readFloatingAddresses } from '../../host/floating-addresses.ts'
 import { askWitness } from '../../host/keeper/witness.ts'
 import { parseMultiaddr, type HostPort } from '../../mesh/addresses.ts'
 import type { Mesh } from '../../mesh/interfaces.ts'
-import { anyHostAnswers, findLan, knownHosts } from '../../network/lan-probe.ts'
+import { anyHostAnswers, findLan, isOnLan, knownHosts } from '../../network/lan-probe.ts'
 import { NetlinkSocket } from '../../network/netlink/socket.ts'
 import { floatingAddressesOf } from '../../store/specs/floating-label.ts'
 import { SITE_LABEL, CHECK_ADDRESSES_LABEL } from '../../store/specs/node-labels.ts'
@@ -126,7 +126,7 @@ export class HostPartnerProbes implements PartnerProbes {
     this.#lanHosts.add(partner)
     const neighbours = members
       .flatMap((id) => canonical(this.#endpointOf(id)?.host ?? '') ?? [])
-      .filter((host) => blockContains(ipBlock(lan.subnet), ipBlock(host)))
+      .filter((host) => isOnLan(lan, host))
     const hosts = [...neighbours, ...(await knownHosts(socket, lan, partner))]
     return await anyHostAnswers({ socket, clock }, { ...lan, hosts }, signal)
   }
