@@ -13,7 +13,6 @@ import { loadOrCreateNodeKey } from '../../src/identity/node-key.ts'
 import type { MeshHost } from '../../src/mesh/mesh.ts'
 import type { Member } from '../../src/mesh/interfaces.ts'
 import { loopbackMesh } from '../../src/mesh/testing/swarm.ts'
-import { LATEST_FORMAT } from '../../src/store/format.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 
 const CHUNK_EXCHANGE = ['chunks', 'has', 'layer', 'layerIndex', 'locate', 'turn']
@@ -67,7 +66,7 @@ async function replaceWithMesh(daemon: Daemon, target: Member): Promise<MeshHost
   await daemon.kill()
   const path = join(daemon.dataDirectory, 'swarm', NODE_KEY_FILE)
   const { seed } = await loadOrCreateNodeKey({ path, unlockKey: undefined }, systemRandom)
-  const mesh = await loopbackMesh({ privateKeySeed: seed, format: LATEST_FORMAT })
+  const mesh = await loopbackMesh({ privateKeySeed: seed })
   mesh.setMembers([mesh.self, target])
   await until('the link', () => Promise.resolve(mesh.peer(target.nodeId)?.link === 'up'))
   return mesh

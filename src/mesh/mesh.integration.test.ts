@@ -48,7 +48,7 @@ test.serial('three members exchange requests, and the caller is authenticated', 
 
 test.serial('members advertise the formats they can read, unlike in release 0.1.0', async (t) => {
   await using a = await loopbackMesh({ format: 7 })
-  await using b = await loopbackMesh()
+  await using b = await loopbackMesh({ format: 1 })
   connectAll([a, b])
   await waitUntilConnected([a, b])
   t.is(b.peers()[0]?.format, 7)

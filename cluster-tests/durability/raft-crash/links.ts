@@ -12,6 +12,7 @@ import { nodeKey } from '../../../src/identity/node-key.ts'
 import { createMesh } from '../../../src/mesh/mesh.ts'
 import { RaftTransport } from '../../../src/mesh/raft/raft-transport.ts'
 import { TcpTransport, type Server, type Transport } from '../../../src/raft/index.ts'
+import { LATEST_FORMAT } from '../../../src/store/format.ts'
 import type { Peer, ServerSettings } from './protocol.ts'
 
 interface Components {
@@ -64,6 +65,7 @@ async function openMesh(components: Components, { self }: ServerSettings): Promi
   const mesh = await createMesh(components, {
     privateKeySeed: deriveSeed(self.name),
     listenAddresses: [multiaddr(self.address)],
+    format: LATEST_FORMAT,
   })
   const transport = new RaftTransport({ mesh, log: components.log })
   const setPeers = (peers: readonly Peer[]): void => {

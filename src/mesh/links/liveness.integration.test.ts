@@ -11,6 +11,7 @@ import { systemRandom } from '../../base/random.ts'
 import { missingAddon } from '../../network/netlink/testing/sandbox.ts'
 import { testUnless } from '../../base/testing/needs.ts'
 import { SimulatedClock } from '../../raft/runtime/in-memory/simulated-clock.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
 import { DEFAULT_LINK_TIMERS, type LinkTimers } from './link-interfaces.ts'
 import { nodeKey } from '../../identity/node-key.ts'
 import { FULL_MESH_MEMBERS_MAX } from '../topology/topology.ts'
@@ -49,7 +50,11 @@ async function createFixture(
   })
   t.teardown(() => mesh.close())
   const [ownAddress = ''] = mesh.self.addresses
-  const start = async (port: string, address = ownAddress, format = 1): Promise<Peer> => {
+  const start = async (
+    port: string,
+    address = ownAddress,
+    format = LATEST_FORMAT,
+  ): Promise<Peer> => {
     const settings = [peerDeadAfterMs, format].map(String)
     const args = [SCRIPT, hex(peerSeed), port, hex(seed), address, ...settings]
     const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })

@@ -37,11 +37,8 @@ function transport(mesh: MeshHost): RaftTransport {
   return new RaftTransport({ mesh, log: components.log })
 }
 
-async function connectedPair(format = 1): Promise<[MeshHost, MeshHost]> {
-  const meshes: [MeshHost, MeshHost] = [
-    await loopbackMesh({ format }),
-    await loopbackMesh({ format }),
-  ]
+async function connectedPair(): Promise<[MeshHost, MeshHost]> {
+  const meshes: [MeshHost, MeshHost] = [await loopbackMesh(), await loopbackMesh()]
   connectAll(meshes)
   await waitUntilConnected(meshes)
   return meshes
@@ -62,7 +59,7 @@ function heartbeat(commit: number): HeartbeatRequest {
 test.serial(
   'entries arrive in order and unchanged, including large and compressed appends',
   async (t) => {
-    const [a, b] = await connectedPair(2)
+    const [a, b] = await connectedPair()
     await using _a = a
     await using _b = b
     const remote = receiver()

@@ -5,6 +5,7 @@ import { systemClock, type Clock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
 import { until } from '../../base/testing/until.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
 import { createMesh, type MeshHost, type MeshOptions } from '../mesh.ts'
 
 /** The system clock and random source, with logging disabled. */
@@ -26,6 +27,7 @@ export function loopbackMesh(
     {
       privateKeySeed: systemRandom.bytes(32),
       listenAddresses: ['/ip4/127.0.0.1/tcp/0'],
+      format: LATEST_FORMAT,
       ...options,
       timers: { dialTimeoutMs: DIAL_TIMEOUT_MS, ...options.timers },
     },
