@@ -19,7 +19,7 @@ const BUGS: Readonly<Record<string, SourceEdit>> = {
     find: /startFirst \? undefined : taskToKeep\(context, outdated\)/,
     replacement: 'undefined',
   },
-  /** A `single` slot stays down for as long as its old node is away. */
+  /** A `single` slot stays down for as long as its old node is down. */
   'single-never-fails-over': {
     path: 'src/control/orchestrator/restarts.ts',
     find: / \|\| hasLeaseExpired\(plan, task\)/,

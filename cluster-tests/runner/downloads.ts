@@ -68,7 +68,7 @@ export class Downloads {
 }
 
 /**
- * A download blocks its process for minutes, while the other files have to go on. A failure is only
+ * A download blocks its process for minutes, while the other files must continue. A failure is only
  * a warning: `SKEIN_TEST_MAY_SKIP` decides whether the tests that need it are skipped or fail.
  */
 async function fetchInChild({ name }: Download): Promise<void> {

@@ -21,7 +21,7 @@ export interface FileSet {
    * those files one at a time instead.
    */
   readonly isolation: 'none' | 'process' | 'sandbox'
-  /** How many runs of ava are in progress at a time. */
+  /** The number of concurrent runs of ava. */
   readonly concurrency: number
   /** If set, the files that have not started after this time are left out. */
   readonly startWindowMs?: number

@@ -25,7 +25,7 @@ function wait(durationMs: number): Event {
   return ['wait', durationMs]
 }
 
-/** Runs the events on three workers, while the leader's node gets no tasks. */
+/** Runs the events on three workers, and keeps tasks off the leader's node. */
 function onWorkers(...events: Event[]): Scenario {
   return { sites: '---', events: [['pause', 'n0'], ...events] }
 }
@@ -122,7 +122,7 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
     wait(12_000),
     ['update', 'app'],
   ),
-  'a job with its own volume is created again beside a service that was scaled down': onWorkers(
+  'a job with its own volume is created again next to a service that was scaled down': onWorkers(
     withData('db', [], { replicas: 2 }),
     withData('dump', [PIN]),
     wait(400),

@@ -72,7 +72,7 @@ export class Deployments implements Feature {
     return ['the stack needs another deployment']
   }
 
-  /** Signs in the foreground, because two commands must not use the trust directory at once. */
+  /** Signs in the foreground: two commands must not use the trust directory concurrently. */
   async #prepare(
     manager: Machine,
     release: Release,

@@ -10,7 +10,7 @@ import { CANARY_SITE, MANAGERS, SITES, pick, siteOf, type FeatureDrillKind } fro
 import { eventually, requireNone } from '../violations.ts'
 import { PAIRED } from '../workloads.ts'
 import type { World } from '../world.ts'
-import { FREE_BYTES, lacksRoom } from './large-volumes.ts'
+import { FREE_BYTES, lacksSpace } from './large-volumes.ts'
 import { untilReplaced } from './managers.ts'
 import { versionsAt } from './till.ts'
 
@@ -68,7 +68,7 @@ const DRILLS: Readonly<Record<FeatureDrillKind, Drill>> = {
     await primary.start()
     await eventually(world, 'a pair has a standby again after a takeover', async () => {
       const failure = (await standby.status()).Problems.find(
-        (problem) => problem.Kind === 'standby-unready' && lacksRoom(problem),
+        (problem) => problem.Kind === 'standby-unready' && lacksSpace(problem),
       )
       // The diverged volume gets its new name only once the copy has arrived.
       const mustKeep = !world.pair.rows.on(primary).isSubsetOf(world.pair.rows.on(standby))

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { IDENTITY, SERVER, type Stack } from '../workloads.ts'
 import { REPORT_START, type Start } from './start-log.ts'
 
-/** In the order of their gates. */
+/** The services, in the order of their gates. */
 const SERVICES = ['db', 'migrate', 'app']
 
 export interface Release {

@@ -16,7 +16,7 @@ import type { Feature } from './feature.ts'
 
 const FILE = 'large'
 const FILE_BYTES = 64 * 2 ** 20
-/** Too little for the file, and enough for everything else that a node writes meanwhile. */
+/** Too little for the file, and enough for everything else that a node writes in that time. */
 export const FREE_BYTES = 56 * 2 ** 20
 
 const TRANSFERS: Readonly<Record<Transfer, { service: string; problem: string }>> = {
@@ -46,7 +46,7 @@ export class LargeVolumes implements Feature {
     const world = this.#world
     const { service, problem } = TRANSFERS[transfer]
     const [manager, source] = [world.machine(0), defined(world.machineOf(service), 'a task')]
-    world.note(`FAULT no room for a ${transfer} of ${service} on ${source.name}`)
+    world.note(`FAULT no space for a ${transfer} of ${service} on ${source.name}`)
     for (const machine of world.machines) if (machine !== source) machine.disk.leave(FREE_BYTES)
     await this.grow(service)
     // A backup begins with a copy on the same disk.
@@ -54,7 +54,7 @@ export class LargeVolumes implements Feature {
     if (transfer === 'move') await drain(world, manager, source)
     await eventually(world, 'a copy that does not fit is reported', async () => {
       const problems = (await manager.status()).Problems.filter(({ Kind }) => Kind === problem)
-      const report = problems.find((found) => found.Subject === service && lacksRoom(found))
+      const report = problems.find((found) => found.Subject === service && lacksSpace(found))
       if (report === undefined) return [`no ${problem}`, ...problems.map(({ Reason }) => Reason)]
       world.note(`  ${problem}: ${report.Reason}`)
       return []
@@ -105,6 +105,6 @@ export class LargeVolumes implements Feature {
   }
 }
 
-export function lacksRoom({ Reason }: Problem): boolean {
+export function lacksSpace({ Reason }: Problem): boolean {
   return /\bspace\b|\bfull\b/.test(Reason)
 }

@@ -22,7 +22,7 @@ const PLAIN = /\S\|(?=\S)|(?!\d>| #| {3})[^'"`|;&<>()\n\0]/
 const ARGUMENTS = new RegExp(`^(?:${ENCLOSED.source}|${PLAIN.source})*`)
 /** The punctuation or word at which a sentence continues after a command without quotes. */
 const SENTENCE = /(?<![ ./])[,.:](?:\s|$)| (?:and|or|then|to|on|here|again|later|first)\b(?![-=])/
-/** What precedes a command that is typed into a shell. */
+/** The prefix of a command that is typed into a shell. */
 const SHELL_START =
   /(?:^|[|;&!($]|\b(?:sudo|until|if|then|do|exec|time|ssh \S+|run:)|\w=\S*)\s*(?:\.\/)?$/
 const CLOSING_QUOTE: Readonly<Record<string, RegExp>> = {
@@ -31,7 +31,7 @@ const CLOSING_QUOTE: Readonly<Record<string, RegExp>> = {
   '"': /"(?![\w{])|$/,
 }
 
-/** Returns the commands in a text for people, whether or not they are in quotes. */
+/** Returns the commands in prose, whether or not they are in quotes. */
 export function mentionsInMessage(text: string): Mention[] {
   return Array.from(text.matchAll(PROGRAM), ({ index, 0: program }) => {
     const [before, after] = [text.slice(0, index), text.slice(index + program.length)]
@@ -92,7 +92,7 @@ function textsIn(value: unknown): string[] {
   return text === undefined ? Object.values(value).flatMap(textsIn) : [text, ...nested]
 }
 
-/** Joins the parts of a string expression, and adds the texts in its computed parts to `nested`. */
+/** Joins the parts of a string expression, and adds the strings in its computed parts to `nested`. */
 function textOf(node: AnyNode, nested: string[]): string | undefined {
   const part = (child: AnyNode): string => {
     const text = textOf(child, nested)

@@ -7,7 +7,7 @@ import { checkArgumentCount, parseArguments } from '../parser/parse-arguments.ts
 import { PROGRAM } from '../run.ts'
 
 /**
- * How much of a command a text gives: all of it, a `start` that may stop before the first argument,
+ * How much of a command is quoted: all of it, a `start` that may stop before the first argument,
  * or an `unknown` part, because a sentence continues after it.
  */
 export type Extent = 'whole' | 'start' | 'unknown'

@@ -112,9 +112,9 @@ export class FakeFleet {
     for (const side of node.sides.values()) this.#listen(node, side)
     node.step(this.#isOnLan(node.id))
     for (const side of node.sides.values()) this.#maybeCopy(node, side)
-    const hasNews = node.reports.length > queued
+    const hasNewReports = node.reports.length > queued
     if (isConnected) for (const report of node.reports.splice(0)) await this.#deliver(report)
-    return hasNews
+    return hasNewReports
   }
 
   /** If the leader no longer wants a task, its node reports only the end, and not the restart. */

@@ -4,7 +4,7 @@ import type { Task } from '../../../store/tables/tasks.ts'
 import { isOnTrial } from '../../orchestrator/canaries.ts'
 import type { World } from './world.ts'
 
-/** For each feature, whether it is at work when `task` is first reported to be running. */
+/** Whether each feature is at work when `task` is first reported to be running. */
 const FEATURES = {
   canaries({ swarm }, task) {
     const service = swarm.store.get('services', task.serviceId)
@@ -22,7 +22,7 @@ const FEATURES = {
       const isOwn = disks.contents.namesOf(task).some((name) => volumes.includes(name))
       return markSource && toNodeId === task.nodeId && isOwn
     }),
-  /** The slot's lease has gone to another node. */
+  /** The slot's lease has passed to another node. */
   single: ({ swarm }, { partition, serviceId, slot, nodeId }) =>
     partition?.mode === 'single' &&
     swarm

@@ -22,14 +22,14 @@ import { isStandby, isUnassigned, shouldRun } from '../../task-state.ts'
 import { excuseFor, groupsOf, isServed, wantedSlots, type WantedSlot } from './gaps.ts'
 import {
   allows,
-  hasRoom,
+  hasCapacity,
   recordOf,
   sharers,
   suits,
   takesDataAlong,
   usesMacvlan,
   volumeOf,
-} from './room.ts'
+} from './eligible-nodes.ts'
 import type { World } from './world.ts'
 
 /** Covers marking a node down, the longest lease or takeover delay, a restart and late reports. */
@@ -99,7 +99,7 @@ class AvailabilityOracle {
   readonly #changedMs = new Map<string, number>()
   /** Service ID → the slots that the leader has taken down by choice, until they run or fail. */
   readonly #takenDown = new Map<string, Set<ReturnType<typeof slotKeyOf>>>()
-  /** By the name of the slot. An event that affects the slot starts its time again. */
+  /** Keyed by slot name. An event that affects the slot starts its time again. */
   #gaps = new Map<string, Gap>()
   /** The nodes that have been unreachable. */
   readonly #returned = new Set<string>()
@@ -180,7 +180,7 @@ class AvailabilityOracle {
     const live = store.find('tasks', 'serviceId', service.id).filter(shouldRun)
     // A slot whose new task fits nowhere does not hold up one whose new task does.
     const place = { service, slot: task.slot, site: task.site }
-    const fits = store.list('nodes').some((n) => suits(place, n) && hasRoom(store, place, n))
+    const fits = store.list('nodes').some((n) => suits(place, n) && hasCapacity(store, place, n))
     const isHeldUp = (each: Task): boolean =>
       isLost(store, each) || (fits && isUnassigned(each) && each.status.err !== undefined)
     const down = slots.values().filter((key) => {

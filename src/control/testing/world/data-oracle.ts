@@ -18,7 +18,7 @@ import { claimsOf } from '../../volumes/claims.ts'
 import { divergedVolumes, splitPartners } from '../../volumes/data-conflicts.ts'
 import { hasOneSlot } from '../../volumes/partners.ts'
 import { dataNotice } from '../../volumes/volume-notices.ts'
-import { hasRoom, sharers, suits, takesDataAlong, volumeOf } from './room.ts'
+import { hasCapacity, sharers, suits, takesDataAlong, volumeOf } from './eligible-nodes.ts'
 import type { World } from './world.ts'
 
 /** How long the leader may take to report a start without data, once it sees the task run. */
@@ -34,7 +34,7 @@ export class DataOracle {
   readonly #world: World
   /** `service.slot volume` → the task that last ran there. */
   readonly #writers = new Map<string, Task>()
-  /** The same key → when the node of that task was last unable to run the slot. */
+  /** `service.slot volume` → when its last writer’s node was last unable to run the slot. */
   readonly #evictedMs = new Map<string, number>()
   /** The tasks that the leader has only just seen running → since when. */
   readonly #newWriters = new Map<string, number>()
@@ -185,7 +185,7 @@ export class DataOracle {
       const canStay = (each: Service): boolean => {
         const site = isPerSite(swarm.store, each.spec) ? writer.site : undefined
         const place = { service: each, slot: writer.slot, site }
-        return node !== undefined && suits(place, node) && hasRoom(swarm.store, place, node)
+        return node !== undefined && suits(place, node) && hasCapacity(swarm.store, place, node)
       }
       const isHome = node !== undefined && isUsable(node) && disks.contents.existFor(writer)
       if (!isHome || service === undefined || !sharers(swarm.store, service).every(canStay))

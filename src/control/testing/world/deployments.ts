@@ -55,7 +55,7 @@ export const RESERVATIONS = {
 export interface Deployment {
   readonly name: string
   readonly mode?: 'replicated' | 'global' | 'job' | 'global job'
-  /** For a job, the number of completions. The default is 1. */
+  /** A job's number of completions. The default is 1. */
   readonly replicas?: number
   /** Each is `KEY=VALUE`. A label is left out if the swarm refuses it after the earlier ones. */
   readonly labels?: readonly string[]
@@ -153,8 +153,8 @@ export function unlessRefused(command: () => Action[]): Action[] {
   try {
     return command()
   } catch (error) {
-    const refusals = ['INVALID_ARGUMENT', 'FAILED_PRECONDITION', 'UNIMPLEMENTED'] as const
-    if (refusals.some((code) => isSwarmError(error, code))) return []
+    const rejections = ['INVALID_ARGUMENT', 'FAILED_PRECONDITION', 'UNIMPLEMENTED'] as const
+    if (rejections.some((code) => isSwarmError(error, code))) return []
     throw error
   }
 }

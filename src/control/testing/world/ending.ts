@@ -14,7 +14,7 @@ import { missingTrouble } from '../../volumes/data-conflicts.ts'
 import { dataNotice } from '../../volumes/volume-notices.ts'
 import { applyEvent, maybeChoose, repair } from './events.ts'
 import { excuseFor, groupsOf, isServed, wantedSlots, type WantedSlot } from './gaps.ts'
-import { hasRoom, sharers, volumeOf, waitsForData } from './room.ts'
+import { hasCapacity, sharers, volumeOf, waitsForData } from './eligible-nodes.ts'
 import type { World } from './world.ts'
 
 /** Covers the longest wait that a healed swarm has: that of a standby whose partner is silent. */
@@ -129,7 +129,7 @@ function problemsOf(world: World, service: Service): string[] {
   const isExcused = (slot: WantedSlot): boolean => excuseFor(world, slot, () => true) !== undefined
   // An update stalls at a slot whose new task has nowhere to go, unless it is beyond the capacity.
   const isStalled = slots.some((slot) => {
-    const fits = slot.nodes.some((node) => hasRoom(store, slot, node))
+    const fits = slot.nodes.some((node) => hasCapacity(store, slot, node))
     if (!fits && slot.tasks.every(isUnassigned)) return false
     const isWaiting = slot.tasks.some(
       (task) => task.status.state !== 'running' || isDirty(store, service, task),
@@ -184,7 +184,7 @@ function hasSpare({ swarm: { store }, disks }: World, slot: WantedSlot, primary?
     const tasks = store.find('tasks', 'nodeId', node.id).filter(shouldRun)
     const isFree = !tasks.some(isStandby) && !disks.volumes.has(`${node.id}/${volume}`)
     const isNeighbour = node !== primary && siteOf(node) === siteOf(primary)
-    return isNeighbour && isFree && hasRoom(store, slot, node)
+    return isNeighbour && isFree && hasCapacity(store, slot, node)
   })
 }
 

@@ -100,7 +100,7 @@ const ON_SERVICE = {
   kill: onTask((world, task) => {
     world.node(task.nodeId).endTask(task, task.jobIteration === undefined ? 'failed' : 'complete')
   }),
-  /** Its node restarts the task in the same report, and under the same lease. */
+  /** The node restarts the task in the same report, and under the same lease. */
   crash: onTask((world, task) => world.node(task.nodeId).restartTask(task, 'failed')),
   'run job'({ swarm }, service) {
     const options = { nowMs: 0, replace: true }

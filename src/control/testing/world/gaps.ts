@@ -17,7 +17,7 @@ import { isUnassigned, shouldRun, withoutStandbys } from '../../task-state.ts'
 import { missingTrouble } from '../../volumes/data-conflicts.ts'
 import { hasOneSlot } from '../../volumes/partners.ts'
 import {
-  hasRoom,
+  hasCapacity,
   recordOf,
   sharers,
   suits,
@@ -25,7 +25,7 @@ import {
   volumeOf,
   waitsForData,
   type Place,
-} from './room.ts'
+} from './eligible-nodes.ts'
 import type { World } from './world.ts'
 
 /** A slot that a service should have. One without tasks has no number yet, and gets -1. */
@@ -137,7 +137,9 @@ function hasDestination(...[world, slot, isSettled]: Parameters<Excuse>): boolea
   const isCanary = tasks.some((task) => isUnassigned(task) && isOnTrial(service, task))
   const usable = slot.nodes.filter((node) => {
     const isAllowed = !isCanary || isCanaryNode(service, node)
-    return isAllowed && isUsable(node) && !unreachable.has(node.id) && hasRoom(store, slot, node)
+    return (
+      isAllowed && isUsable(node) && !unreachable.has(node.id) && hasCapacity(store, slot, node)
+    )
   })
   const open = usable.filter((node) => node.spec.Availability === 'active' && isSettled(node))
   const { spec: TaskTemplate = promotedService(service).spec.TaskTemplate } = tasks.at(-1) ?? {}
@@ -160,7 +162,7 @@ function isGroupLeaving(store: StoreView, home: Node, name: string): boolean {
     const { slot, site, current } = record
     return service && current.volumes.includes(name) ? { service, slot, site } : []
   })
-  const mustLeave = places.some((place) => !suits(place, home) || !hasRoom(store, place, home))
+  const mustLeave = places.some((place) => !suits(place, home) || !hasCapacity(store, place, home))
   return mustLeave && places.some(({ service }) => takesDataAlong(service))
 }
 
@@ -182,7 +184,7 @@ function mayTakeData(
   return !unreachable.has(home.id) || (hasCopy && home.spec.Availability !== 'drain')
 }
 
-/** Slots that use the same files need a node with room for all, or block each other's moves. */
+/** Slots that use the same files need a node with space for all, or block each other's moves. */
 function canLeave({ service: { spec } }: Place, group: readonly Service[], node: Node): boolean {
   if (group.length === 1) return hasOneSlot(spec) || volumeOf(spec)?.includes('{{') === true
   return group.every((each) => hasOneSlot(each.spec) && needsNothing(each, node))

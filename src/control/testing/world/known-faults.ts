@@ -10,7 +10,7 @@ import type { Action } from '../../../store/transactions/transaction.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { isTrying } from '../../standbys/pair-state.ts'
 import { shouldRun } from '../../task-state.ts'
-import { allows, recordOf } from './room.ts'
+import { allows, recordOf } from './eligible-nodes.ts'
 import type { Scenario } from './scenario.ts'
 
 interface KnownFault {

@@ -12,7 +12,7 @@ import { NODE_STABLE_MS } from '../../rebalancing/node-stability.ts'
 import { isStandby, shouldRun } from '../../task-state.ts'
 import { perNode } from '../specs.ts'
 import { groupsOf, isServed, wantedSlots } from './gaps.ts'
-import { hasRoom } from './room.ts'
+import { hasCapacity } from './eligible-nodes.ts'
 import type { World } from './world.ts'
 
 /** Long enough for a node with a few outages to become stable, and for failures to expire. */
@@ -45,7 +45,7 @@ export class RebalanceOracle {
     const services = wanted.filter(({ spec }) => ineligibleReason(spec) === undefined)
     // A service may have become ineligible after its request.
     for (const service of wanted.filter((each) => !services.includes(each)))
-      assert(!isUnderWay(service), `rebalancing: the ineligible ${service.spec.Name} is stuck`)
+      assert(!isRebalancing(service), `rebalancing: the ineligible ${service.spec.Name} is stuck`)
     if (services.length === 0) return
     world.setDisk(world.join(siteOf(swarm.store.get('nodes', 'n1')) || '-'), 'ssd')
     await world.wait(100)
@@ -69,11 +69,11 @@ export class RebalanceOracle {
       return isServed(world, slot) && !slot.tasks.some((task) => isDirty(store, service, task))
     })
     if (!isWhole && !isMoving) return undefined
-    if (isUnderWay(service)) return `${spec.Name} is stuck: ${rebalanceStatus?.message}`
+    if (isRebalancing(service)) return `${spec.Name} is stuck: ${rebalanceStatus?.message}`
     const replicas = perNode(world.swarm.running(id))
     for (const { nodes } of groupsOf(store, service)) {
       const most = Math.max(...nodes.map((node) => replicas[node.id] ?? 0))
-      const open = nodes.filter((node) => hasRoom(store, { service, slot: -1 }, node))
+      const open = nodes.filter((node) => hasCapacity(store, { service, slot: -1 }, node))
       if (open.some((node) => (replicas[node.id] ?? 0) + 1 < most))
         return `${spec.Name} is uneven: ${JSON.stringify(replicas)}`
     }
@@ -107,7 +107,7 @@ export class RebalanceOracle {
   }
 }
 
-function isUnderWay({ rebalanceRequest, rebalanceStatus }: Service): boolean {
+function isRebalancing({ rebalanceRequest, rebalanceStatus }: Service): boolean {
   return rebalanceRequest !== undefined || rebalanceStatus?.state === 'running'
 }
 

@@ -98,7 +98,7 @@ function anyScenarioOf(
 
 export const anyScenario = anyScenarioOf(anyStack, anyDeployment, [...EVENT_TYPES, ...FREQUENT])
 
-/** Before format 4, an update stops a task first, and a node that returns gets no grace. */
+/** Before format 4, an update stops a task first, and a returning node has no grace period. */
 export const anyOlderScenario: fc.Arbitrary<Scenario> = fc
   .tuple(
     anyScenarioOf(

@@ -35,7 +35,7 @@ export function suits({ service, site }: Place, node: Node): boolean {
 }
 
 /** Whether the slot's task fits on the node. Standbys have to make way for it. */
-export function hasRoom(store: StoreView, { service, slot }: Place, node: Node): boolean {
+export function hasCapacity(store: StoreView, { service, slot }: Place, node: Node): boolean {
   const holding = store.list('tasks').filter((task) => !isUnassigned(task) && holdsResources(task))
   const local = holding.filter(({ nodeId }) => nodeId === node.id)
   const others = local.filter((task) => {
