@@ -31,7 +31,7 @@ import {
   removeParents,
 } from '../oci/cgroup-parent.ts'
 import { monitorOptions } from '../oci/monitor.ts'
-import { withReadOnlySubmounts } from '../oci/read-only-binds.ts'
+import { withSubmounts } from '../oci/submounts.ts'
 import { notRunningError, runningProcess } from '../operations/running-process.ts'
 import { assertSupported, hostKernelRequests } from '../sandbox/unsupported.ts'
 import { cleanUpAttempt } from '../shared/task-cleanup.ts'
@@ -103,7 +103,7 @@ class ContainerdExecutor implements Executor {
     const options = monitorOptions(plan, { hasScopes, supportsTerminal: relay.supportsInput })
     const cgroupsPath = containerCgroup(plan, hasScopes)
     const settings = { hasTerminal: options.hasTerminal, cgroupsPath }
-    const spec = await withReadOnlySubmounts(await bundles.build(plan, settings, signal))
+    const spec = await withSubmounts(await bundles.build(plan, settings, signal))
     await bundles.write(plan, spec)
     signal.throwIfAborted()
     if (ownsCgroupParent(plan, hasScopes)) recordParents(plan.directory, cgroupsPath)

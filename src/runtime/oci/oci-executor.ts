@@ -39,7 +39,7 @@ import { hostAccess, type ContainerAccess, type Sandbox } from './container-acce
 import type { ContainerBundles } from './container-bundles.ts'
 import { monitorOptions, type Monitor, type MonitorOptions } from './monitor.ts'
 import { OciOperations } from './oci-operations.ts'
-import { withReadOnlySubmounts } from './read-only-binds.ts'
+import { withSubmounts } from './submounts.ts'
 import { containerState, deleteContainer, liveState, type OciRuntime } from './runtime.ts'
 import { CompiledFilters } from './security/compiled-filters.ts'
 
@@ -127,7 +127,10 @@ export class OciExecutor implements Executor {
     const settings = { hasTerminal: options.hasTerminal, cgroupsPath }
     const built = await this.bundles.build(plan, settings, signal)
     const adapted = (await sandbox?.adapt(built, plan)) ?? this.#filters.annotate(built)
-    const spec = await withReadOnlySubmounts(adapted, runtime.path)
+    const spec = await withSubmounts(adapted, {
+      runtimePath: runtime.path,
+      idMapping: plan.idMapping,
+    })
     await this.bundles.write(plan, spec)
     signal.throwIfAborted()
     if (ownsCgroupParent(plan, this.#options.hasScopes)) recordParents(plan.directory, cgroupsPath)

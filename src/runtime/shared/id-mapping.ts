@@ -76,6 +76,15 @@ export function withContainerOwner<T extends Owner>(item: T, { uids, gids }: IdM
   return { ...item, uid: toContainerId(uids, item.uid), gid: toContainerId(gids, item.gid) }
 }
 
+/** Whether the container has both of these host IDs, so that its root user has full access. */
+export function isMapped({ uid, gid }: Owner, { uids, gids }: IdMapping): boolean {
+  return findHostRange(uids, uid) !== undefined && findHostRange(gids, gid) !== undefined
+}
+
+function findHostRange(ranges: readonly IdRange[], id: number): IdRange | undefined {
+  return ranges.find(({ hostID, size }) => id >= hostID && id < hostID + size)
+}
+
 function toHostId(ranges: readonly IdRange[], id: number, kind: 'user' | 'group'): number {
   const range = ranges.find(({ containerID, size }) => id >= containerID && id < containerID + size)
   if (range !== undefined) return range.hostID + id - range.containerID
@@ -85,6 +94,6 @@ function toHostId(ranges: readonly IdRange[], id: number, kind: 'user' | 'group'
 }
 
 function toContainerId(ranges: readonly IdRange[], id: number): number {
-  const range = ranges.find(({ hostID, size }) => id >= hostID && id < hostID + size)
+  const range = findHostRange(ranges, id)
   return range === undefined ? OVERFLOW_ID : range.containerID + id - range.hostID
 }

@@ -179,7 +179,7 @@ function bindMount(
 
 /**
  * Returns the options for a read-only bind mount. Submounts are read-only too; for old kernels and
- * runtimes, see `oci/read-only-binds.ts`. crun rejects `rro` for a file, which has no submounts.
+ * runtimes, see `oci/submounts.ts`. crun rejects `rro` for a file, which has no submounts.
  */
 function readOnly(mount: MountSpec, source: string): readonly string[] {
   const { ReadOnlyNonRecursive: isShallow, ReadOnlyForceRecursive: isForced } =

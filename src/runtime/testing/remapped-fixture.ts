@@ -3,13 +3,18 @@ import { spawnSync } from 'node:child_process'
 import { mkdir, mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { assert } from '../../base/assert.ts'
+import { assert, at } from '../../base/assert.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import { firstMissing, type MissingPrerequisite } from '../../base/testing/needs.ts'
 import { isKernelAtLeast } from '../../host/kernel-version.ts'
 import { BridgeTaskNetworks } from '../bridge-task-networks.ts'
 import type { Executor } from '../executor.ts'
-import { RUNTIME_CANDIDATES, probeRuntimes, type RuntimeCandidate } from '../oci/probe.ts'
+import {
+  RUNTIME_CANDIDATES,
+  candidateLabel,
+  probeRuntimes,
+  type RuntimeCandidate,
+} from '../oci/probe.ts'
 import type { IdMapping } from '../shared/id-mapping.ts'
 import type { ExecutorFixture } from './executor-conformance.ts'
 import { COMPONENTS } from './executors.ts'
@@ -64,7 +69,8 @@ export async function openRemappedFixture(
     { ...COMPONENTS, network },
     { dataDirectory, candidates },
   )
-  const noRuntime = { need: 'containers', reason: rejections.join('; ') }
+  const need = candidates.length === 1 ? candidateLabel(at(candidates, 0)) : 'containers'
+  const noRuntime = { need, reason: rejections.join('; ') }
   const missing = executor === undefined ? noRuntime : missingUserNamespaces()
   if (missing === undefined) await mkdir(rootfs).then(() => makeRootfs(rootfs))
   const plain = (): ExecutorFixture => {

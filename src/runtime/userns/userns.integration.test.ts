@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync, readlinkSync, statSync } from 'node:fs'
 import { chmod, chown, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -231,4 +232,26 @@ withRemapping('a node that cannot remap says why, and refuses the task', async (
   const prepare = runtimes.prepare(await testPlan(plain(), {}), { signal: timeoutSignal() })
   await t.throwsAsync(prepare, { code: 'UNAVAILABLE', message: /cannot use user namespaces/ })
   t.regex(runtimes.describe().remapProblem ?? '', /subuid has no range/)
+})
+
+withRemapping('a bind includes the mounts below it, with their own options', async (t) => {
+  const Source = await mkdtemp(join(dataDirectory, 'disks-'))
+  await chmod(Source, 0o755)
+  for (const name of ['closed', 'own']) await mkdir(join(Source, name), { mode: 0o700 })
+  await chown(join(Source, 'own'), HOST_UID, HOST_GID)
+  const disks = { disk: 'rw', frozen: 'ro', 'own/disk': 'rw', 'closed/disk': 'rw' }
+  for (const [name, option] of Object.entries(disks)) {
+    await mkdir(join(Source, name))
+    execFileSync('mount', ['-t', 'tmpfs', '-o', option, 'tmpfs', join(Source, name)])
+    t.teardown(() => execFileSync('umount', ['--lazy', join(Source, name)]))
+  }
+  const Mounts: MountSpec[] = [
+    { Type: 'bind', Source, Target: '/rw' },
+    { Type: 'bind', Source, Target: '/ro', ReadOnly: true },
+  ]
+  const script = `for disk in /rw/disk /rw/own/disk /rw/frozen /ro/disk; do
+    touch $disk/new 2>/dev/null && echo $disk; done; ls /ro/disk`
+  const output = await outputOf(t, { script, container: { Mounts } })
+  t.deepEqual(output, ['/rw/disk', '/rw/own/disk', 'new'])
+  t.true(existsSync(join(Source, 'disk/new')))
 })
