@@ -203,7 +203,7 @@ kernelTest("a reused address is refused although the destination's node is behin
     runInside(
       at(site.hosts.names, 1),
       'nft',
-      `list set ${site.tables(1)[0]} admitted_0_data`,
+      `list set ${site.tables(1)[0]} sk_admitted_0_data`,
     ).includes(address),
   )
 })

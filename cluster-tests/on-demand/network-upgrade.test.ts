@@ -51,10 +51,9 @@ upgradeTest.serial('connections survive an upgrade from 0.3.0 and a rollback', a
   t.is(await failuresDuring(upgrade(0), connections.container), 0, 'new connections work too')
   await assertOpen('one upgraded')
   t.regex(hosts.run(0, 'nft', 'list set ip skein_forward routed'), /wlan0/)
-  await upgrade(1)
-  await assertOpen('both upgraded')
   const rules = hosts.run(0, 'ip', 'rule')
 
+  // Once both nodes are upgraded, the swarm switches to a format that 0.3.0 cannot read.
   await swarm.node(0).restart(program)
   await until('the old names to return', () =>
     Promise.resolve(!hosts.run(0, 'nft', '-t', 'list', 'ruleset').includes('chain sk_')),
@@ -63,4 +62,6 @@ upgradeTest.serial('connections survive an upgrade from 0.3.0 and a rollback', a
   await upgrade(0)
   await assertOpen('upgraded again')
   t.is(hosts.run(0, 'ip', 'rule'), rules)
+  await upgrade(1)
+  await assertOpen('both upgraded')
 })

@@ -108,14 +108,14 @@ class Prometheus implements AsyncDisposable {
 }
 
 async function checkRulesAndDashboard(t: ExecutionContext, prometheus: Prometheus): Promise<void> {
-  for (const query of [...usedMetrics(), ...dashboardQueries()]) {
+  // This metric has samples only while a site is offline.
+  const metrics = usedMetrics().filter((name) => name !== 'skein_problems_included')
+  for (const query of [...metrics, ...dashboardQueries()]) {
     // A healthy swarm has no problems, so remove the filter that hides zeros.
     const unfiltered = query.replace(/ > 0$/, '')
     await until(`data for ${query}`, () => Promise.resolve(prometheus.query(unfiltered).length > 0))
   }
-  t.log(
-    `${usedMetrics().length} metrics and ${dashboardQueries().length} dashboard queries have data`,
-  )
+  t.log(`${metrics.length} metrics and ${dashboardQueries().length} dashboard queries have data`)
   for (const { alert, expr } of alertRules()) t.notThrows(() => prometheus.query(expr), alert)
   const labels = prometheus.get('labels') as readonly string[]
   t.deepEqual(
