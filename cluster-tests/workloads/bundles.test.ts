@@ -195,7 +195,7 @@ test('a site that requires signatures accepts the images, and a second apply cha
   t.deepEqual(await state(), applied)
 })
 
-test('an update is accepted after the site has learnt of its successor, and keeps the secret (long)', async (t) => {
+test('an update is accepted after the site has learnt of its successor, and keeps the secret', async (t) => {
   await createVersion(3, '--name shop')
   writeFileSync(path('kiosk.yml'), 'services: { web: { image: web, deploy: { replicas: 0 } } }')
   await succeed(laptop, 'bundle create -c @kiosk.yml -o @kiosk.skein --split 300k')
@@ -207,12 +207,12 @@ test('an update is accepted after the site has learnt of its successor, and keep
   t.is(await page(), 'page 2')
 })
 
-test('a new value rotates a secret, but an old one does not undo that (long)', async (t) => {
+test('a new value rotates a secret, but an old one does not undo that', async (t) => {
   t.regex(await apply('@2.skein -e TOKEN=second'), /Updating secret shop_token/)
   t.regex(await apply('@2.skein -e TOKEN=first'), /has been rotated since.*No changes/s)
 })
 
-test('an older bundle is applied only on purpose, and versions can be skipped (long)', async (t) => {
+test('an older bundle is applied only on purpose, and versions can be skipped', async (t) => {
   await assertRefused(t, '@1.skein -e SITE=north', /is older than version 3.*--allow-older/)
   await apply('@1.skein --allow-older')
   t.is(await page(), 'page 1')
@@ -221,7 +221,7 @@ test('an older bundle is applied only on purpose, and versions can be skipped (l
   t.regex(await succeed(site, 'bundle ls'), /^shop +4 /m)
 })
 
-test('a stack that the policy refuses changes nothing, not even the audit log (long)', async (t) => {
+test('a stack that the policy refuses changes nothing, not even the audit log', async (t) => {
   writeFileSync(path('policy.yml'), 'admission:\n  signatures: enforce\n  privileged: enforce\n')
   await succeed(site, 'policy apply @policy.yml')
   writeFileSync(path('bad.yml'), 'services: { web: { image: web, privileged: true } }')
@@ -229,7 +229,7 @@ test('a stack that the policy refuses changes nothing, not even the audit log (l
   await assertRefused(t, '@bad.skein', /bad.yml:1: services.web: rejected by the daemon/)
 })
 
-test('a bundle carries revocations and key rotations to the site (long)', async (t) => {
+test('a bundle carries revocations and key rotations to the site', async (t) => {
   await create('@4.skein --name shop')
   cpSync(path('trust'), path('stolen'), { recursive: true })
   await trust('revoke bundles/shop')
@@ -245,7 +245,7 @@ test('a bundle carries revocations and key rotations to the site (long)', async 
   )
 })
 
-test("a bundle that lacks the site's own signatures is refused, until they are merged (long)", async (t) => {
+test("a bundle that lacks the site's own signatures is refused, until they are merged", async (t) => {
   cpSync(path('trust'), path('onsite'), { recursive: true })
   await succeed(site, `trust sign --trust-dir @onsite other:1@sha256:${'a'.repeat(64)}`)
   await create('@6.skein --name shop')
@@ -255,7 +255,7 @@ test("a bundle that lacks the site's own signatures is refused, until they are m
   t.regex(await apply('@6.skein'), /Update the trust repository/)
 })
 
-test('a bundle that stops at a gate is listed as incomplete, and can be applied again (long)', async (t) => {
+test('a bundle that stops at a gate is listed as incomplete, and can be applied again', async (t) => {
   const migrate = {
     image: 'web',
     command: ['sleep', '0'],

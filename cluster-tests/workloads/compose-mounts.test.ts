@@ -86,7 +86,7 @@ mountTest('local files follow each deployment, and data is filled once', async (
   t.is(await shell('app_web', '/site/run.sh; cat /data/seed /acme.json'), 'two\nreal\nkey')
 })
 
-mountTest('files roll back, and data outlives its stack (long)', async (t) => {
+mountTest('files roll back, and data outlives its stack', async (t) => {
   t.notRegex(await deploy('app'), /Updating|Creating/)
   await swarm.ok('service', 'rollback', 'app_web')
   t.is(await shell('app_web', '/site/run.sh'), 'one')
