@@ -63,3 +63,12 @@ for (const [partner, alias, gateway, neighbour] of [
     t.true(await anyHostAnswers({ socket, clock: systemClock }, { ...lan, hosts }, timeoutSignal()))
   })
 }
+
+kernelTest('on a bridge, the router of an IPv6 subnet does not count', async (t, sandbox) => {
+  sandbox.run('ip link add br0 up type bridge && ip address add 10.61.0.2/24 dev br0')
+  for (const route of ['default via 10.61.0.1', 'default via fe80::1', 'fd62::/64 via fe80::9'])
+    sandbox.run(`ip route add ${route} dev br0`)
+  await using socket = await openSocketIn(sandbox)
+  const lan = (await findLan(socket, '10.61.0.3')) ?? t.fail('the LAN was not found')
+  t.deepEqual(await knownHosts(socket, lan, '10.61.0.3'), ['10.61.0.1', 'fe80::1'])
+})

@@ -39,11 +39,20 @@ export async function findLan(socket: NetlinkSocket, address: string): Promise<L
   const [device] = (await socket.request(getLink(link))).map(decodeLink)
   if (!device?.macAddress) return undefined
   const own = routes.filter((route) => route.link === link)
-  const gateways = own.flatMap(({ gateway }) => gateway ?? [])
+  const isBridge = device.kind === 'bridge'
+  const gateways = own
+    .filter((route) => !isBridge || !isIpv6SubnetRoute(route))
+    .flatMap(({ gateway }) => gateway ?? [])
   const subnets = own
     .filter(({ gateway, destination }) => gateway === undefined && ipBlock(destination).prefix > 0)
     .map(({ destination }) => destination)
-  return { link, subnets, gateways, isBridge: device.kind === 'bridge' }
+  return { link, subnets, gateways, isBridge }
+}
+
+/** A guest of this machine, such as a Thread border router, may have advertised such a route. */
+function isIpv6SubnetRoute({ destination }: Route): boolean {
+  const { family, prefix } = ipBlock(destination)
+  return family === 'ipv6' && prefix > 0
 }
 
 async function mainRoutes(socket: NetlinkSocket): Promise<Route[]> {
