@@ -1,4 +1,5 @@
 /** Translates between the user and group IDs of a remapped container and those of the host. */
+import { constants, type Stats } from 'node:fs'
 import { basename, join } from 'node:path'
 import { damagedFileError } from '../../base/damaged-file.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -76,9 +77,13 @@ export function withContainerOwner<T extends Owner>(item: T, { uids, gids }: IdM
   return { ...item, uid: toContainerId(uids, item.uid), gid: toContainerId(gids, item.gid) }
 }
 
-/** Whether the container has both of these host IDs, so that its root user has full access. */
-export function isMapped({ uid, gid }: Owner, { uids, gids }: IdMapping): boolean {
-  return findHostRange(uids, uid) !== undefined && findHostRange(gids, gid) !== undefined
+/** Whether the container's root user may enter a directory of the host. */
+export function canRootEnter({ uid, gid, mode }: Stats, mapping: IdMapping): boolean {
+  // Its capabilities apply only if the container has both IDs.
+  if (findHostRange(mapping.uids, uid) && findHostRange(mapping.gids, gid)) return true
+  const root = withHostOwner(ROOT, mapping)
+  if (uid === root.uid) return (mode & constants.S_IXUSR) !== 0
+  return (mode & (gid === root.gid ? constants.S_IXGRP : constants.S_IXOTH)) !== 0
 }
 
 function findHostRange(ranges: readonly IdRange[], id: number): IdRange | undefined {

@@ -238,20 +238,28 @@ withRemapping('a bind includes the mounts below it, with their own options', asy
   const Source = await mkdtemp(join(dataDirectory, 'disks-'))
   await chmod(Source, 0o755)
   for (const name of ['closed', 'own']) await mkdir(join(Source, name), { mode: 0o700 })
-  await chown(join(Source, 'own'), HOST_UID, HOST_GID)
-  const disks = { disk: 'rw', frozen: 'ro', 'own/disk': 'rw', 'closed/disk': 'rw' }
+  await chown(join(Source, 'own'), HOST_UID, 0)
+  const disks = {
+    'disk/covered': 'ro',
+    disk: 'rw',
+    frozen: 'ro',
+    'own/disk': 'rw',
+    'closed/disk': 'rw',
+  }
   for (const [name, option] of Object.entries(disks)) {
-    await mkdir(join(Source, name))
+    await mkdir(join(Source, name), { recursive: true })
     execFileSync('mount', ['-t', 'tmpfs', '-o', option, 'tmpfs', join(Source, name)])
     t.teardown(() => execFileSync('umount', ['--lazy', join(Source, name)]))
   }
+  await mkdir(join(Source, 'disk/covered'))
+  await chmod(join(Source, 'disk/covered'), 0o777)
   const Mounts: MountSpec[] = [
     { Type: 'bind', Source, Target: '/rw' },
     { Type: 'bind', Source, Target: '/ro', ReadOnly: true },
   ]
-  const script = `for disk in /rw/disk /rw/own/disk /rw/frozen /ro/disk; do
+  const script = `for disk in /rw/disk /rw/disk/covered /rw/own/disk /rw/frozen /ro/disk; do
     touch $disk/new 2>/dev/null && echo $disk; done; ls /ro/disk`
   const output = await outputOf(t, { script, container: { Mounts } })
-  t.deepEqual(output, ['/rw/disk', '/rw/own/disk', 'new'])
+  t.deepEqual(output, ['/rw/disk', '/rw/disk/covered', '/rw/own/disk', 'covered', 'new'])
   t.true(existsSync(join(Source, 'disk/new')))
 })
