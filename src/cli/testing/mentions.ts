@@ -92,7 +92,7 @@ function textsIn(value: unknown): string[] {
   return text === undefined ? Object.values(value).flatMap(textsIn) : [text, ...nested]
 }
 
-/** Joins the parts of a string expression, and adds the strings in its computed parts to `nested`. */
+/** Joins the parts of a string expression. Strings in its computed parts go into `nested`. */
 function textOf(node: AnyNode, nested: string[]): string | undefined {
   const part = (child: AnyNode): string => {
     const text = textOf(child, nested)
