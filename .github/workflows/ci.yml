@@ -36,7 +36,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [container, install, daemons, guests, platforms]
+        suite: [container, install, daemons, long-slice, guests, platforms]
     steps:
       - uses: actions/checkout@v6
         with:

@@ -18,7 +18,6 @@ jobs:
       matrix:
         suite:
           - long
-          - long-slice
           - dockerd
           - software
           - chaos

@@ -80,7 +80,39 @@ const LONG: FileSet = {
 }
 
 /** The files that have started by then usually end within five minutes. */
-const SLICE_START_WINDOW_MS = 210_000
+const SLICE_START_WINDOW_MS = 180_000
+
+/** A file that has started is never interrupted, so one of these would hold up CI. */
+export const TOO_LONG_FOR_SLICE: readonly string[] = named(
+  // These can take more than four minutes.
+  'durability/raft-crash/raft-crash',
+  'ipvs/ipvs-conformance',
+  'on-demand/locality-ipvs',
+  'on-demand/many-files',
+  'on-demand/many-sites',
+  'on-demand/monitoring-guide',
+  'on-demand/mutual-tls',
+  'on-demand/network-policy-ipvs',
+  'on-demand/old-format-membership',
+  'on-demand/partition-contracts',
+  'on-demand/postgres-backups',
+  'on-demand/postgres-site',
+  'on-demand/postgres-takeovers',
+  'on-demand/release-nodes',
+  'on-demand/rollout',
+  'on-demand/schedule-failover',
+  'on-demand/simulated-swarm',
+  'on-demand/sparse-mesh',
+  'on-demand/standby-branches',
+  // These first download or build large programs.
+  'on-demand/build-comparison',
+  'on-demand/bundle-release',
+  'on-demand/compose-apps',
+  'on-demand/docker-builds',
+  'on-demand/rollout-faults',
+)
+
+const sliceFiles = (): string[] => longFiles().filter((file) => !TOO_LONG_FOR_SLICE.includes(file))
 
 export const FILE_SETS = {
   integration: {
@@ -94,7 +126,7 @@ export const FILE_SETS = {
   long: LONG,
   'long-slice': {
     ...LONG,
-    files: () => shuffle(longFiles(), commitSeed()),
+    files: () => shuffle(sliceFiles(), commitSeed()),
     startWindowMs: SLICE_START_WINDOW_MS,
   },
   guests: withGuests(() => GUESTS, '--timeout=5m', ...WITHOUT_LONG),

@@ -3,7 +3,7 @@ import { globSync, readFileSync, readdirSync } from 'node:fs'
 import test from 'ava'
 import { parse } from 'yaml'
 import { shuffle } from './commit-order.ts'
-import { FILE_SETS } from './file-sets.ts'
+import { FILE_SETS, TOO_LONG_FOR_SLICE } from './file-sets.ts'
 import { CI_TESTS, ON_DEMAND_TESTS } from './suites.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 
@@ -30,6 +30,11 @@ test('each commit starts the long suite with its own files, and every file gets 
   t.notDeepEqual(slice(1), slice(2))
   const covered = new Set(Array.from({ length: 300 }, (_, seed) => slice(seed)).flat())
   t.deepEqual([...covered].toSorted(), files)
+})
+
+test('the slice draws from every long file that is not listed as too long', (t) => {
+  const files = [...FILE_SETS['long-slice'].files(), ...TOO_LONG_FOR_SLICE]
+  t.deepEqual(files.toSorted(), FILE_SETS.long.files())
 })
 
 test('the testing page maps every source folder, and names every suite', (t) => {

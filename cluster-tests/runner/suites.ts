@@ -40,6 +40,12 @@ export const CI_TESTS: readonly ExtendedTest[] = [
     command: `${USE_EXECUTABLE} && ${RUN} daemons`,
   },
   {
+    name: 'long-slice',
+    minutes: 5,
+    summary: 'a part of the long suite passes; each commit chooses its own',
+    command: `${USE_EXECUTABLE} && ${RUN} long-slice`,
+  },
+  {
     name: 'guests',
     minutes: 8,
     summary: 'IPVS, WireGuard, and NFS and CIFS volumes work on guest kernels that support them',
@@ -59,12 +65,6 @@ export const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
     minutes: 100,
     summary: 'the daemon and guest tests that are too long for CI',
     command: `${USE_EXECUTABLE} && ${RUN} long`,
-  },
-  {
-    name: 'long-slice',
-    minutes: 5,
-    summary: 'a part of the long suite passes; each commit chooses its own',
-    command: `${USE_EXECUTABLE} && ${RUN} long-slice`,
   },
   {
     name: 'dockerd',
