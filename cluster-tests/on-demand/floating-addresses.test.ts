@@ -54,6 +54,11 @@ async function overUdp(host: string, port: number): Promise<string> {
   return (sender as { readonly address: string }).address
 }
 
+/** keepalived exits about a second after it hands over, and only then is its directory removed. */
+function untilCleanedUp({ dataDirectory }: Daemon): Promise<boolean> {
+  return until('the cleanup', () => Promise.resolve(startedAddresses(dataDirectory).length === 0))
+}
+
 /** The replicas only hold network namespaces, in which this process opens the target ports. */
 async function createService(): Promise<void> {
   const ports = ['tcp', 'udp'].flatMap((protocol) => [
@@ -214,7 +219,7 @@ step('a node whose full disk has cut it off holds the address only as a last res
     async () => (await skeinOk(worker, 'info')).includes('Swarm: active'),
     60_000,
   )
-  t.deepEqual(startedAddresses(site.manager.dataDirectory), [])
+  await t.notThrowsAsync(untilCleanedUp(site.manager))
 })
 
 step('an address that another program deletes comes back', async (t) => {
@@ -347,9 +352,5 @@ step('a daemon that starts outside a swarm removes an address that was left behi
   const daemon = swarm.node(0)
   mkdirSync(floatingDirectory(daemon.dataDirectory, `${NETWORK}.71`), { recursive: true })
   await daemon.restart()
-  await t.notThrowsAsync(
-    until('the cleanup', () =>
-      Promise.resolve(startedAddresses(daemon.dataDirectory).length === 0),
-    ),
-  )
+  await t.notThrowsAsync(untilCleanedUp(daemon))
 })
