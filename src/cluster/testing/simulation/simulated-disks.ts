@@ -1,8 +1,8 @@
 /**
  * In-memory disks for simulated machines. A member keeps its keys and its membership in files, and
  * real I/O would finish at an arbitrary virtual time. While the disks exist, they therefore replace
- * the functions of `node:fs/promises` that a member uses, for paths under `/simulated/`. They also
- * move `setImmediate` from `node:timers/promises` to virtual time.
+ * the functions of `node:fs/promises` for paths under `/simulated/`, and reject those that they do
+ * not implement. They also move `setImmediate` from `node:timers/promises` to virtual time.
  */
 import fs from 'node:fs/promises'
 import { syncBuiltinESMExports } from 'node:module'
@@ -19,7 +19,7 @@ import { MemoryLogStore, MemorySnapshotStore } from '../../../raft/testing.ts'
 const ROOT = '/simulated/'
 /** A synced write takes up to this long. */
 const SYNC_MAX_MS = 10
-const FILE_FUNCTIONS = ['mkdir', 'open', 'readdir', 'readFile', 'rename', 'rm'] as const
+const FILE_FUNCTIONS = ['mkdir', 'open', 'readdir', 'readFile', 'rename', 'rm', 'stat'] as const
 
 /** The disks of all machines. Only one instance may exist at a time. */
 export class SimulatedDisks implements Disposable {
@@ -27,12 +27,15 @@ export class SimulatedDisks implements Disposable {
   readonly #originals = { fs: { ...fs }, setImmediate: timers.setImmediate }
 
   constructor(simulation: Simulation) {
-    for (const name of FILE_FUNCTIONS) {
-      const original = fs[name] as (...args: unknown[]) => unknown
+    for (const [name, original] of Object.entries(fs)) {
+      if (typeof original !== 'function') continue
+      const simulated = FILE_FUNCTIONS.find((candidate) => candidate === name)
       const replacement = (path: unknown, ...rest: unknown[]): unknown => {
-        if (typeof path !== 'string' || !path.startsWith(ROOT)) return original(path, ...rest)
+        if (typeof path !== 'string' || !path.startsWith(ROOT))
+          return Reflect.apply(original, fs, [path, ...rest])
+        assert(simulated !== undefined, `the simulated disk does not implement ${name}`)
         const disk = defined(this.#disks.get(path.split('/')[2] ?? ''), `the disk of ${path}`)
-        return disk[name](path, rest[0] as string)
+        return disk[simulated](path, rest[0] as string)
       }
       Object.assign(fs, { [name]: replacement })
     }
@@ -48,7 +51,7 @@ export class SimulatedDisks implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    for (const name of FILE_FUNCTIONS) Object.assign(fs, { [name]: this.#originals.fs[name] })
+    Object.assign(fs, this.#originals.fs)
     Object.assign(timers, { setImmediate: this.#originals.setImmediate })
     syncBuiltinESMExports()
   }
@@ -105,7 +108,7 @@ export class SimulatedDisk {
   async readFile(path: string): Promise<Uint8Array> {
     const content = this.#files.get(path)
     if (content !== undefined) return content
-    throw Object.assign(new Error(`${path}: no such file`), { code: 'ENOENT' })
+    throw noSuchFile(path)
   }
 
   async rename(from: string, to: string): Promise<void> {
@@ -117,6 +120,11 @@ export class SimulatedDisk {
     for (const file of [path, ...this.#pathsUnder(path)]) this.#files.delete(file)
   }
 
+  /** Finds no file. A member uses it only to reserve space, and this disk never fills up. */
+  async stat(path: string): Promise<never> {
+    throw noSuchFile(path)
+  }
+
   get #clock(): SimulatedProcess {
     return defined(this.#process, `the process that uses ${this.directory}`)
   }
@@ -124,4 +132,8 @@ export class SimulatedDisk {
   #pathsUnder(directory: string): string[] {
     return [...this.#files.keys()].filter((file) => file.startsWith(`${directory}/`))
   }
+}
+
+function noSuchFile(path: string): Error {
+  return Object.assign(new Error(`${path}: no such file`), { code: 'ENOENT' })
 }
