@@ -124,7 +124,8 @@ export class SwarmMember {
     { raft, store, formats, proofs, introductions, histories, metrics }: Replica,
   ) {
     const { mesh, keys, clock, random, log, describe, onHostChange } = components
-    const { nodeId } = options.record
+    const { record } = options
+    const { nodeId } = record
     this.nodeId = nodeId
     this.store = store
     this.raft = raft
@@ -158,7 +159,7 @@ export class SwarmMember {
     const reachedAt = (node: Node) =>
       publishedAddresses(inferAddressOrigin(options.addresses, node), node.advertiseHost)
     const onRemoved = (manager: string): void => this.#onRemoved?.(manager)
-    this.#removalWatch = new RemovalWatch({ ...shared, proofs, introductions }, nodeId, onRemoved)
+    this.#removalWatch = new RemovalWatch({ ...shared, proofs, introductions }, record, onRemoved)
     this.#introducer = new Introducer({ ...shared, proofs }, nodeId)
     this.#keyLock = new KeyLock({ ...shared, tpm: components.tpm }, components.keyFile, nodeId)
     loops.add(new DataKeyExchange(shared, nodeId).loop)

@@ -64,11 +64,13 @@ class TestNetwork {
     }
     const shared = { mesh, store, clock: this.clock, log: silentLogger }
     const rootPublicKey = Buffer.from(ROOT.publicKey).toString('base64')
-    const record = { version: 2, nodeId: id, rootPublicKey, members: [] }
+    const members = [{ nodeId: 'm', peerId: 'peer-m', addresses: [] }]
+    const admission = { index: this.replica().index, managers: ['m'] }
+    const record = { version: 2, nodeId: id, rootPublicKey, members, admission }
     const proofs = new ManagerProofs(shared, record)
     proofs.setServers([{ id: 'm', address: '', suffrage: 'voter' }])
     const components = { ...shared, proofs, raft: { read }, random: seededRandom(1) }
-    const watch = new RemovalWatch(components, id, (manager) => this.removed.push(manager))
+    const watch = new RemovalWatch(components, record, (manager) => this.removed.push(manager))
     watch.start()
     return watch
   }
@@ -91,6 +93,18 @@ test('a node that cannot reach any manager checks whether it was removed', async
   t.is(network.removed[0], 'host-m')
   for (const watch of watches) await watch.stop()
   t.is(network.clock.pendingTimers, 0)
+})
+
+test('a node that is removed before its replica has caught up learns of it', async (t) => {
+  const network = new TestNetwork()
+  const swarm = network.replica()
+  network.watch('m', swarm)
+  network.watch('w', new Store())
+  await network.clock.advance(200_000)
+  t.deepEqual(network.removed, [], 'a member is not removed')
+  removeWorker(swarm)
+  await network.clock.advance(70_000)
+  t.is(network.removed[0], 'm')
 })
 
 test('removal claims from a worker or from a manager without a leader are ignored', async (t) => {

@@ -11,11 +11,12 @@
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
 import { isRecord } from '../../base/json.ts'
+import type { Member } from '../../mesh/interfaces.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
-import type { Node } from '../../store/tables/nodes.ts'
 import type { HistoryMark, Store } from '../../store/store.ts'
 import { REMOVAL_CHECK_MAX_MS, REMOVAL_CHECK_MIN_MS } from '../limits.ts'
 import type { Introductions } from '../links/introductions.ts'
+import type { MembershipRecord } from '../membership-file.ts'
 import type { ManagerProofs } from '../roles/manager-proofs.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 import type { BaseComponents } from '../../base/components.ts'
@@ -33,6 +34,13 @@ interface Components extends BaseComponents {
   readonly introductions?: Pick<Introductions, 'accept'>
 }
 
+type LocalRecord = Pick<MembershipRecord, 'nodeId' | 'members' | 'admission'>
+
+/** A node that can be queried. */
+interface Contact extends Pick<Member, 'nodeId' | 'peerId' | 'addresses'> {
+  readonly isManager: boolean
+}
+
 /** A manager's verdict on this node. */
 interface Verdict {
   /**
@@ -40,7 +48,7 @@ interface Verdict {
    * entries, as after a restore from a backup.
    */
   readonly type: 'removed' | 'restored'
-  /** The manager's host name. */
+  /** The manager's host name, or its ID if the replica does not have it yet. */
   readonly manager: string
 }
 
@@ -49,7 +57,7 @@ interface Verdict {
  */
 export class RemovalWatch {
   readonly #components: Components
-  readonly #nodeId: string
+  readonly #record: LocalRecord
   readonly #onRemoved: (manager: string) => void
   readonly #loop: RetryLoop
   readonly #stop = new AbortController()
@@ -57,12 +65,12 @@ export class RemovalWatch {
   /** Host name of a manager with a restored history. It is cleared once a manager is reachable. */
   #restoredManager: string | undefined
   /** The other managers at a store index. They are needed each time that any peer changes. */
-  #managers: { readonly index: number; readonly nodes: readonly Node[] } | undefined
+  #managers: { readonly index: number; readonly nodes: readonly Contact[] } | undefined
 
   /** `onRemoved` receives the host name of the manager that reported the removal. */
-  constructor(components: Components, nodeId: string, onRemoved: (manager: string) => void) {
+  constructor(components: Components, record: LocalRecord, onRemoved: (manager: string) => void) {
     this.#components = components
-    this.#nodeId = nodeId
+    this.#record = record
     this.#onRemoved = onRemoved
     this.#loop = new RetryLoop(components, BACKOFF, {
       isNeeded: () => this.#isIsolated(),
@@ -107,11 +115,27 @@ export class RemovalWatch {
       this.#managers = { index: store.index, nodes: this.#otherNodes().filter(isManager) }
     }
     const { nodes } = this.#managers
-    return nodes.length > 0 && !nodes.some(({ id }) => mesh.peer(id)?.reachable === true)
+    return nodes.length > 0 && !nodes.some(({ nodeId }) => mesh.peer(nodeId)?.reachable === true)
   }
 
-  #otherNodes(): readonly Node[] {
-    return this.#components.store.list('nodes').filter(({ id }) => id !== this.#nodeId)
+  #otherNodes(): readonly Contact[] {
+    return this.#knownNodes().filter(({ nodeId }) => nodeId !== this.#record.nodeId)
+  }
+
+  /** A node can be removed before its replica has caught up, and then has only its admission. */
+  #knownNodes(): readonly Contact[] {
+    const { store } = this.#components
+    const { admission, members } = this.#record
+    if (admission !== undefined && store.index < admission.index) {
+      const { managers } = admission
+      return members.map((member) => ({ ...member, isManager: managers.includes(member.nodeId) }))
+    }
+    return store.list('nodes').map(({ id, peerId, addresses, spec }) => ({
+      nodeId: id,
+      peerId,
+      addresses,
+      isManager: spec.Role === 'manager',
+    }))
   }
 
   async #attempt(): Promise<void> {
@@ -144,17 +168,16 @@ export class RemovalWatch {
    * Asks `node` whether this node is a member. Returns undefined if this node still is one, or if
    * there is no trustworthy reply.
    */
-  async #query(node: Node): Promise<Verdict | undefined> {
+  async #query({ nodeId, peerId, addresses }: Contact): Promise<Verdict | undefined> {
     const { mesh, store, proofs, log } = this.#components
     const { signal } = this.#stop
     const body = store.historyMark
-    const { id: nodeId, peerId, addresses } = node
     try {
       const reply = await mesh.inquire({ nodeId, peerId, addresses }, { body, signal })
       if (!isRecord(reply) || reply['isMember'] !== false) return undefined
       if (!proofs.isProvenBy(nodeId, reply['proof'])) return undefined
       const type = reply['continues'] === true ? 'removed' : 'restored'
-      return { type, manager: node.description.hostname }
+      return { type, manager: store.get('nodes', nodeId)?.description.hostname ?? nodeId }
     } catch (error) {
       if (!isSwarmError(error)) throw error
       log.debug({ peer: nodeId, err: error }, 'peer did not answer the membership query')
@@ -191,6 +214,6 @@ function decodeHistoryMark(value: unknown): HistoryMark | undefined {
   throw new SwarmError('INVALID_ARGUMENT', 'inquiry: the last transaction is malformed')
 }
 
-function isManager(node: Node): boolean {
-  return node.spec.Role === 'manager'
+function isManager(node: Contact): boolean {
+  return node.isManager
 }
