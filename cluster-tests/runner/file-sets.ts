@@ -87,6 +87,9 @@ export const TOO_LONG_FOR_SLICE: readonly string[] = named(
   // These can take more than four minutes.
   'durability/raft-crash/raft-crash',
   'ipvs/ipvs-conformance',
+  'on-demand/channels',
+  'on-demand/damaged-files',
+  'on-demand/half-close',
   'on-demand/locality-ipvs',
   'on-demand/many-files',
   'on-demand/many-sites',
