@@ -1,6 +1,6 @@
 import test from 'ava'
 import { systemClock } from '../../base/clock.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, type ErrorCode } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
 import { PeerClocks } from '../../cluster/links/peer-clocks.ts'
 import type { Mesh } from '../../mesh/interfaces.ts'
@@ -34,11 +34,11 @@ test('every manager names the same nodes', (t) => {
 
 /** A node with one peer, whose answers take `returnMs` although the requests arrive instantly. */
 function pair() {
-  const state = { nowMs: 0, ownMs: 0, peerMs: 0, returnMs: 0, requests: 0, isOld: false }
+  const state = { nowMs: 0, ownMs: 0, peerMs: 0, returnMs: 0, requests: 0, refusal: '' }
   const wallMs = (): number => NOW_MS + state.nowMs + state.ownMs
   const request = async (): Promise<unknown> => {
     state.requests += 1
-    if (state.isOld) throw new SwarmError('UNIMPLEMENTED', 'no such method')
+    if (state.refusal !== '') throw new SwarmError(state.refusal as ErrorCode, 'refused')
     const answer = NOW_MS + state.nowMs + state.peerMs
     state.nowMs += state.returnMs
     return answer
@@ -64,7 +64,7 @@ function pair() {
 test('neither a slow, asymmetric link nor an older peer looks like skew', async (t) => {
   t.is(await pair().named({ returnMs: 60_000, peerMs: -9_000 }), '')
   t.is(await pair().named({ returnMs: 60_000, peerMs: -11_000 }), 'peer')
-  t.is(await pair().named({ isOld: true }), '')
+  t.is(await pair().named({ refusal: 'UNIMPLEMENTED' }), '')
 })
 
 test("a reading is reused until it expires, a check runs or this node's clock is set", async (t) => {
@@ -75,4 +75,15 @@ test("a reading is reused until it expires, a check runs or this node's clock is
   t.is(await named({}, true), 'peer')
   t.is(await named({ peerMs: 0, nowMs: 30_000 }), '')
   t.is(await named({ ownMs: -60_000 }), 'self')
+})
+
+test('a peer that has refused is asked again soon, unless its release is too old', async (t) => {
+  const joining = pair()
+  t.is(await joining.named({ refusal: 'PERMISSION_DENIED', peerMs: -60_000 }), '')
+  t.is(await joining.named({ refusal: '', nowMs: 10_000 }), 'peer')
+
+  const old = pair()
+  await old.named({ refusal: 'UNIMPLEMENTED' })
+  await old.named({ nowMs: 10_000 })
+  t.is(old.state.requests, 1)
 })

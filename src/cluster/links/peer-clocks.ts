@@ -19,7 +19,7 @@ const CLOCK_METHOD = meshMethod({
 })
 
 /** How long a reading is reused. One that differs expires sooner, so that a fix shows quickly. */
-const REUSE_MS = { agreeing: 300_000, differing: 30_000 }
+const REUSE_MS = { agreeing: 300_000, differing: 30_000, failed: 10_000 }
 const METERED_FACTOR = 12
 /** Smaller differences and changes are ignored when deciding whether to measure again. */
 const NOISE_MS = 2_000
@@ -34,6 +34,8 @@ interface Reading {
   readonly askedMs: number
   /** Undefined until the peer has answered, which one of an older release never does. */
   offset?: ClockOffset | undefined
+  /** Whether a retry may succeed. A joining node refuses until it knows who the managers are. */
+  hasFailed: boolean
 }
 
 export class PeerClocks implements ClockSurvey {
@@ -79,15 +81,14 @@ export class PeerClocks implements ClockSurvey {
     const reading = this.#readings.get(nodeId)
     // A peer that has reconnected may have rebooted.
     if (reading === undefined || reading.askedMs < sinceMs) return true
-    const { aheadMs = 0, errorMs = 0 } = reading.offset ?? {}
-    const reuseMs = REUSE_MS[Math.abs(aheadMs) - errorMs > NOISE_MS ? 'differing' : 'agreeing']
     const ageMs = this.#components.clock.monotonicMs() - reading.askedMs
-    return ageMs >= reuseMs * (meteredMs > 0 ? METERED_FACTOR : 1)
+    return ageMs >= reuseMs(reading) * (meteredMs > 0 ? METERED_FACTOR : 1)
   }
 
   async #measure(nodeId: string): Promise<void> {
     const { mesh, clock, log } = this.#components
-    const reading: Reading = { ...this.#readings.get(nodeId), askedMs: clock.monotonicMs() }
+    const offset = this.#readings.get(nodeId)?.offset
+    const reading: Reading = { askedMs: clock.monotonicMs(), offset, hasFailed: false }
     const ownMs = clock.wallMs()
     this.#readings.set(nodeId, reading)
     try {
@@ -96,9 +97,16 @@ export class PeerClocks implements ClockSurvey {
       reading.offset = { nodeId, aheadMs: peerMs - ownMs - errorMs, errorMs }
     } catch (error) {
       if (!isSwarmError(error)) throw error
+      reading.hasFailed = error.code !== 'UNIMPLEMENTED'
       log.debug({ peer: nodeId, err: error }, "could not read a peer's clock")
     }
   }
+}
+
+function reuseMs({ offset, hasFailed }: Reading): number {
+  if (hasFailed) return REUSE_MS.failed
+  const { aheadMs = 0, errorMs = 0 } = offset ?? {}
+  return Math.abs(aheadMs) - errorMs > NOISE_MS ? REUSE_MS.differing : REUSE_MS.agreeing
 }
 
 async function waitBriefly(clock: Clock, work: Promise<unknown>): Promise<void> {
