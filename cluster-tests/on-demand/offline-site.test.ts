@@ -45,6 +45,11 @@ testRequiring(...SITES_NEEDS).serial('a site that is cut off is one problem', as
   t.is(await swarm.ok('node', 'ls', ...filter), 'north1\nnorth2')
   await swarm.ok('alert', 'add', '--for', '5s', '--webhook', receiver.origin)
   const since = `since=${Date.now() / 1000}`
+  const untilOutageEntries = (count: number): Promise<boolean> =>
+    until(`${count} entries about the outage in the timeline`, async () => {
+      const query = `${since}&node=north2&kind=site-offline`
+      return (await timelineOf(manager, query)).Entries.length === count
+    })
 
   swarm.setUplink('north', 'down')
   await receiver.untilReceived({ kind: 'site-offline' }, 120_000)
@@ -62,6 +67,8 @@ testRequiring(...SITES_NEEDS).serial('a site that is cut off is one problem', as
   t.is(metrics.value('skein_site_nodes_ready', { site: 'north' }), 0)
   const [first, second] = [at(swarm.site('north').daemons, 0), at(swarm.site('north').daemons, 1)]
   await untilProblems(first, 'no-leader managers unknown')
+  // The timeline leaves out a problem that lasts less than ten seconds.
+  await untilOutageEntries(1)
 
   await second.kill('SIGTERM')
   swarm.setUplink('north', 'up')
@@ -73,10 +80,7 @@ testRequiring(...SITES_NEEDS).serial('a site that is cut off is one problem', as
     receiver.alerts.map(({ status, kind, subject }) => `${status} ${kind} ${subject}`),
     ['firing site-offline north', 'resolved site-offline north'],
   )
-  await until('the end in the timeline', async () => {
-    const query = `${since}&node=north2&kind=site-offline`
-    return (await timelineOf(manager, query)).Entries.length === 2
-  })
+  await untilOutageEntries(2)
   const { Entries } = await timelineOf(manager, `${since}&kind=problem-began`)
   t.deepEqual(
     Entries.map(({ Problem }) => Problem),
