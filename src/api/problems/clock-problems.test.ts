@@ -34,11 +34,11 @@ test('every manager names the same nodes', (t) => {
 
 /** A node with one peer, whose answers take `returnMs` although the requests arrive instantly. */
 function pair() {
-  const state = { nowMs: 0, ownMs: 0, peerMs: 0, returnMs: 0, requests: 0, refusal: '' }
+  const state = { nowMs: 0, ownMs: 0, peerMs: 0, returnMs: 0, requests: 0, failure: '' }
   const wallMs = (): number => NOW_MS + state.nowMs + state.ownMs
   const request = async (): Promise<unknown> => {
     state.requests += 1
-    if (state.refusal !== '') throw new SwarmError(state.refusal as ErrorCode, 'refused')
+    if (state.failure !== '') throw new SwarmError(state.failure as ErrorCode, 'refused')
     const answer = NOW_MS + state.nowMs + state.peerMs
     state.nowMs += state.returnMs
     return answer
@@ -64,7 +64,7 @@ function pair() {
 test('neither a slow, asymmetric link nor an older peer looks like skew', async (t) => {
   t.is(await pair().named({ returnMs: 60_000, peerMs: -9_000 }), '')
   t.is(await pair().named({ returnMs: 60_000, peerMs: -11_000 }), 'peer')
-  t.is(await pair().named({ refusal: 'UNIMPLEMENTED' }), '')
+  t.is(await pair().named({ failure: 'UNIMPLEMENTED' }), '')
 })
 
 test("a reading is reused until it expires, a check runs or this node's clock is set", async (t) => {
@@ -79,11 +79,11 @@ test("a reading is reused until it expires, a check runs or this node's clock is
 
 test('a peer that has refused is asked again soon, unless its release is too old', async (t) => {
   const joining = pair()
-  t.is(await joining.named({ refusal: 'PERMISSION_DENIED', peerMs: -60_000 }), '')
-  t.is(await joining.named({ refusal: '', nowMs: 10_000 }), 'peer')
+  t.is(await joining.named({ failure: 'PERMISSION_DENIED', peerMs: -60_000 }), '')
+  t.is(await joining.named({ failure: '', nowMs: 10_000 }), 'peer')
 
   const old = pair()
-  await old.named({ refusal: 'UNIMPLEMENTED' })
+  await old.named({ failure: 'UNIMPLEMENTED' })
   await old.named({ nowMs: 10_000 })
   t.is(old.state.requests, 1)
 })
