@@ -1,8 +1,8 @@
 /**
- * Simulates many nodes fetching a layer from one origin, which must upload at most 1.5 copies
- * despite failures. `SKEIN_NODES` sets the number of nodes. As in a real swarm, more than eight
- * nodes start with a link only to the origin. A seed reproduces a run as far as event ordering
- * allows.
+ * Simulates many nodes fetching a layer from one origin. Once they share the layer, the origin must
+ * upload at most 1.4 copies despite failures. `SKEIN_NODES` sets the number of nodes. As in a real
+ * swarm, more than eight nodes start with a link only to the origin. A seed reproduces a run as far
+ * as event ordering allows.
  */
 import test from 'ava'
 import { delay } from '../../../base/clock.ts'
@@ -17,6 +17,7 @@ import { temporaryDirectory } from '../../testing/image-fixtures.ts'
 import { MemoryLayers } from '../../testing/memory-layers.ts'
 import { runUntil } from '../../testing/simulated-time.ts'
 import { SparseLinks } from '../../testing/sparse-links.ts'
+import { UNSHARED_MS } from './download-peers.ts'
 import { LayerExchange } from './layer-exchange.ts'
 import { fakeRequest } from '../../../base/testing/mesh-methods.ts'
 import { guarded } from '../../../base/mesh-method.ts'
@@ -141,6 +142,9 @@ test(`${NODES} nodes fetch a layer from one origin`, async (t) => {
   join('origin', origin, seededRandom(TEST_SEED + 2))
   const { signal } = new AbortController()
   const startMs = clock.monotonicMs()
+  // The layer is small, so the nodes first try to get it whole, which this uplink is too slow for.
+  let unsharedBytes = 0
+  clock.after(UNSHARED_MS, () => void (unsharedBytes = network.node('origin').sentBytes))
   const fetched = Array.from({ length: NODES }, async (_, index) => {
     const random = seededRandom(TEST_SEED + 3 + index)
     const layers = new MemoryLayers()
@@ -161,10 +165,11 @@ test(`${NODES} nodes fetch a layer from one origin`, async (t) => {
     }
   })
   await runUntil(clock, Promise.all(fetched))
-  const copies = network.node('origin').sentBytes / LAYER_BYTES
+  const unshared = unsharedBytes / LAYER_BYTES
+  const copies = (network.node('origin').sentBytes - unsharedBytes) / LAYER_BYTES
   const dials = Math.max(...fetched.map((_, index) => links.dialledBy(`n${index}`).length))
-  t.log({ copies, dials, seconds: Math.round((clock.monotonicMs() - startMs) / 1_000) })
-  // The limit of 1.5 copies only holds for large swarms; in a small swarm, each node accounts for a
+  t.log({ unshared, copies, dials, seconds: Math.round((clock.monotonicMs() - startMs) / 1_000) })
+  // The limit of 1.4 copies only holds for large swarms; in a small swarm, each node accounts for a
   // large share of the total.
-  t.true(NODES < 50 || copies <= 1.5, `${copies} copies; seed ${TEST_SEED}`)
+  t.true(NODES < 50 || copies <= 1.4, `${copies} copies; seed ${TEST_SEED}`)
 })

@@ -34,7 +34,7 @@ const PEERS_MIN = 3
 /** On a fast network, sending this much costs less than opening the links to share it would. */
 export const SMALL_DOWNLOAD_BYTES = 4 << 20
 /** A small download that takes longer than this is shared after all. */
-const UNSHARED_MS = 60_000
+export const UNSHARED_MS = 60_000
 /** Once a peer has been failing for this long, sources of a worse rank are used as well. */
 const FAILING_MS = 5_000
 /** How long a better source that is still downloading is waited for after its last progress. */
