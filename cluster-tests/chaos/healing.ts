@@ -52,6 +52,8 @@ export async function heal(world: World): Promise<void> {
   // A standby that has booted waits for a primary that may be gone for good.
   const timeoutMs = TIMEOUT_MS + (world.hasLostNode ? STANDBY_BOOT_WAIT_MS : 0)
   await eventually(world, 'the swarm converges on every acknowledged change', probe, timeoutMs)
+  const misdirected = world.databases.flatMap((rows) => rows.misdirected)
+  requireNone('a port leads only to its own service', misdirected)
   requireNone('no write is overwritten or deleted', erasedRows(world))
   world.disturbances.onHealed()
   world.removed.clear()

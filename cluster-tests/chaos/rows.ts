@@ -8,6 +8,8 @@ export class Rows {
   readonly workload: Workload
   /** When a client received the acknowledgement of each row. */
   readonly acknowledged = new Map<number, number>()
+  /** Describes the writes that reached another service. */
+  readonly misdirected: string[] = []
   /** Whether a disk with one of the service's volumes was replaced in this round. */
   hasLostDisk = false
   /** Rows that were on a replaced disk, and those of them that no other disk had. */
@@ -38,7 +40,13 @@ export class Rows {
   async write(through: Machine): Promise<number | undefined> {
     const row = this.#next++
     const [answer] = await Promise.allSettled([this.#get(through, `/cgi-bin/put?${row}`)])
-    if (answer.status === 'rejected' || answer.value !== 'stored') return undefined
+    if (answer.status === 'rejected' || !answer.value.startsWith('stored')) return undefined
+    if (answer.value !== `stored by ${this.workload.name}`) {
+      this.misdirected.push(
+        `row ${row} of ${this.workload.name}, sent to ${through.name}, was ${answer.value}`,
+      )
+      return undefined
+    }
     this.acknowledged.set(row, performance.now())
     return row
   }

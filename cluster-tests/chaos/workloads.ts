@@ -47,8 +47,8 @@ export const IDENTITY = [
 
 /**
  * Serves the service's name at `/`, its node's at `/node` and its rows at `/rows`. `/cgi-bin/put?N`
- * answers `stored` once row N is on the disk. The brackets reveal a row that was only partly
- * written. The files are in `/dev` because that is in memory, so the server starts on a full disk.
+ * answers `stored by SERVICE` once row N is on the disk. The brackets reveal a row that was only
+ * partly written. The files are in `/dev`, which is in memory, so the server starts on a full disk.
  */
 export const SERVER = `[ -z "$BROKEN" ] || exit 1
 [ ! -e /run/secrets/key ] || cmp /run/secrets/cert /run/secrets/key || exit 2
@@ -58,7 +58,7 @@ echo "$NODE" >node
 ln -s /data/rows rows
 echo '#!/bin/sh
 printf "Content-Type: text/plain\\r\\n\\r\\n"
-echo "[$QUERY_STRING]" >>/data/rows && sync /data/rows /data && echo stored' >cgi-bin/put
+echo "[$QUERY_STRING]" >>/data/rows && sync /data/rows /data && echo stored by '"$SERVICE" >cgi-bin/put
 chmod +x cgi-bin/put
 trap 'exit 0' TERM
 httpd -f & wait`

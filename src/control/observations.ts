@@ -72,6 +72,22 @@ export class Observations {
     }
     for (const service of store.list('services'))
       this.onService(service.id, service, this.startedMs)
+    this.#resumeAddresses(store)
+  }
+
+  /**
+   * Continues each node's rotation of addresses where the previous leader left it. Starting again
+   * at the lowest would reuse addresses to which a node that is cut off still sends connections.
+   */
+  #resumeAddresses(store: StoreView): void {
+    const assigned = store.list('tasks').flatMap(({ address = '', nodeId, meta, restartDelay }) => {
+      const number = parseIpv4(address)
+      // A task that its node has restarted has its predecessor's address.
+      const isChosen = number !== undefined && restartDelay === undefined
+      return isChosen ? { nodeId, number, version: meta.createdVersion } : []
+    })
+    const inOrder = assigned.toSorted((a, b) => a.version - b.version || a.number - b.number)
+    for (const { nodeId, number } of inOrder) this.recordAddress(nodeId, number)
   }
 
   /** Records one committed change to a task. */
