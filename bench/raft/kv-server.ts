@@ -63,6 +63,7 @@ async function openTransport(): Promise<Transport> {
   const mesh = await createMesh(components, {
     privateKeySeed: seeds[number] ?? new Uint8Array(),
     listenAddresses: [`/ip4/127.0.0.1/tcp/${port}`],
+    format: LATEST_FORMAT,
   })
   const members = seeds.map((seed, n) => {
     const { nodeId, peerId } = nodeKey(seed)
