@@ -1,8 +1,9 @@
 import test from 'ava'
-import { assert } from '../base/assert.ts'
+import { assert, at } from '../base/assert.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { nodeDraft, serviceSpec } from '../store/testing/fixtures.ts'
+import { removeService } from './commands/commands.ts'
 import { NODE_DOWN_GRACE_MS } from './node-planner.ts'
 import { FakeSwarm } from './testing/fake-swarm.ts'
 import {
@@ -290,6 +291,50 @@ test('tasks are rejected when their node no longer meets constraints or reservat
   t.deepEqual(perNode(swarm.running(id)), { n0: 3 })
 })
 
+for (const [event, happen] of Object.entries({
+  'an election': async (swarm: FakeSwarm) => {
+    await swarm.depose()
+    swarm.control.start()
+  },
+  'a change of the node': (swarm: FakeSwarm) =>
+    swarm.updateNode('n0', (node) => ({ spec: { ...node.spec, Labels: { rack: '7' } } })),
+})) {
+  test(`an update that excludes a node keeps its replicas running through ${event}`, async (t) => {
+    const swarm = new FakeSwarm()
+    await swarm.start(1)
+    const UpdateConfig = { Order: 'start-first', Parallelism: 1, Monitor: 100e6 } as const
+    const id = swarm.createService({ ...serviceSpec('web', 4), UpdateConfig })
+    await swarm.settle()
+    swarm.addNode('n1')
+    await swarm.settle()
+    let fewest = 4
+    swarm.afterEachStep.push(() => void (fewest = Math.min(fewest, swarm.running(id).length)))
+    swarm.updateService(id, (spec) =>
+      withTemplate(spec, { Placement: { Constraints: ['node.id!=n0'] } }),
+    )
+    await swarm.settle(20)
+    await happen(swarm)
+    await swarm.settle(10_000)
+    t.deepEqual(perNode(swarm.running(id)), { n1: 4 })
+    t.is(fewest, 4)
+  })
+}
+
+test('a constraint that was added without replacing any task is enforced at once', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.start(1)
+  const id = swarm.createService(serviceSpec('web', 4))
+  await swarm.settle()
+  swarm.updateService(id, (spec) =>
+    withTemplate(spec, { Placement: { Constraints: ['node.labels.disk!=hdd'] } }),
+  )
+  await swarm.settle()
+  t.is(swarm.running(id).length, 4)
+  swarm.updateNode('n0', (node) => ({ spec: { ...node.spec, Labels: { disk: 'hdd' } } }))
+  await swarm.settle()
+  t.is(swarm.running(id).length, 0)
+})
+
 test('a global service has one task on each eligible node', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.start(3)
@@ -407,6 +452,24 @@ for (const { when, format, labels } of WITHOUT_HANDOVERS) {
     t.like(replacement(), { desiredState: 'running', status: { state: 'running' } })
   })
 }
+
+test("a new leader does not give a removed service's address to the next task", async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.start(1)
+  const old = swarm.createService(serviceSpec('old', 1))
+  await swarm.settle()
+  swarm.createService(serviceSpec('other', 1))
+  await swarm.settle()
+  const { address } = at(swarm.running(old), 0)
+  await swarm.depose()
+  swarm.control.start()
+  swarm.write(removeService(swarm.store, old))
+  await swarm.settle()
+  const next = swarm.createService(serviceSpec('next', 1))
+  await swarm.settle()
+  t.regex(address ?? '', /^10\./)
+  t.not(at(swarm.running(next), 0).address, address)
+})
 
 test('nodes without a subnet still run tasks, without addresses', async (t) => {
   const swarm = new FakeSwarm()

@@ -14,7 +14,7 @@ import { TEMPLATED_VOLUME, type Service } from '../store/tables/services.ts'
 import type { SlotVolumes } from '../store/tables/slot-volumes.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { StoredVolume } from '../store/tables/volumes.ts'
-import { TRANSACTION_ACTIONS_MAX, type Action } from '../store/transactions/transaction.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import type { Change, Commit, StoreView } from '../store/view.ts'
 import { allocateNetworks } from './allocator/networks.ts'
 import { reapNetworks } from './commands/network-commands.ts'
@@ -23,6 +23,7 @@ import { slotKeyOf, type SlotKey } from './indexes/slot-index.ts'
 import { NodePlanner, type Reachability } from './node-planner.ts'
 import { Observations } from './observations.ts'
 import { ServiceSummary } from './orchestrator/service-work.ts'
+import { PASS_LIMITS, type PassLimits } from './pass-limits.ts'
 import { Plan, type LeaseDeadlines, type TaskDecryptor } from './plan.ts'
 import { enforceConstraints } from './scheduler/constraint-enforcer.ts'
 import { Scheduler } from './scheduler/scheduler.ts'
@@ -36,24 +37,6 @@ import { Worklist } from './worklist.ts'
 import { siteOf } from '../store/specs/node-labels.ts'
 import { isPerSite } from '../store/specs/site-replicas.ts'
 import { slotsOfSites } from './sites/site-slots.ts'
-
-/** The most actions that one pass writes, and the most changed objects that it handles. */
-interface PassLimits {
-  readonly actions: number
-  readonly nodes: number
-  readonly services: number
-  readonly slots: number
-  /** Nodes that are examined to rank them for pending tasks. */
-  readonly rankedNodes: number
-}
-
-const PASS_LIMITS: PassLimits = {
-  actions: TRANSACTION_ACTIONS_MAX,
-  nodes: 50,
-  services: 100,
-  slots: 600,
-  rankedNodes: 1_000,
-}
 
 /** Dependencies of the planner. */
 export interface PlannerComponents {
@@ -344,10 +327,13 @@ export class Planner {
     if (!isDeepStrictEqual(before?.endpoint, after?.endpoint)) this.#markUnallocated()
   }
 
-  /** A waiting task without a record may find its data in a volume that a node has reported. */
+  /** A waiting task may find its data in a reported volume, or need another site's to be gone. */
   #onReport(before: StoredVolume | undefined, after: StoredVolume | undefined): void {
-    if (after !== undefined && before?.state !== after.state)
-      this.#markMounting([after.name], siteOf(this.#components.store.get('nodes', after.nodeId)))
+    const volume = after ?? before
+    const isSame =
+      before?.state === after?.state && before?.version.volumeId === after?.version.volumeId
+    if (volume === undefined || isSame) return
+    this.#markMounting([volume.name], siteOf(this.#components.store.get('nodes', volume.nodeId)))
   }
 
   #onTask(before: Task | undefined, after: Task | undefined, nowMs: number): void {
@@ -379,6 +365,10 @@ export class Planner {
     if (before === undefined || before.serviceId === '') return
     const { serviceId, slot, current, move } = before
     this.#markSlot(serviceId, slot)
+    // A slot without a site joins the one to which its data has moved.
+    const summary = this.#summaries.get(serviceId)
+    if (summary !== undefined && after?.current.nodeId !== current.nodeId)
+      summary.changedSites = undefined
     // The node's constraints were not enforced during the first copy.
     if (move?.phase === 'first-copy') this.#worklist.nodes.add(current.nodeId)
   }
@@ -397,7 +387,10 @@ export class Planner {
       const former = records.flatMap(({ serviceId }) => store.get('services', serviceId) ?? [])
       for (const service of new Set([...store.find('services', 'volume', name), ...former])) {
         if (!hasOneSlot(service.spec)) continue
-        const slots = isPerSite(store, service.spec) ? slotsOfSites(store, service, site) : [1]
+        // A service that had more replicas may have kept another slot than the first.
+        const slots = isPerSite(store, service.spec)
+          ? slotsOfSites(store, service, site)
+          : [1, ...this.#indexes.slots.keys(service.id)]
         for (const slot of slots) this.#markSlot(service.id, slot)
       }
       // Any number in the name may be that of a slot.
@@ -421,7 +414,7 @@ export class Planner {
     if (service !== undefined) this.#worklist.mark(id, slotsOfSites(store, service, site))
   }
 
-  #markSlot(serviceId: string, slot: number): void {
+  #markSlot(serviceId: string, slot: SlotKey): void {
     this.#worklist.markSlot(serviceId, slot)
     this.#scheduler.queue.wake(serviceId)
   }

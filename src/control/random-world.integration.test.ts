@@ -12,6 +12,7 @@ const ILLEGAL = ['canaries and jobs', 'standbys and single', 'standbys and jobs'
 const EXPECTED = [
   ...pairsOf(FEATURE_NAMES).filter((pair) => !ILLEGAL.includes(pair)),
   'a contested takeover',
+  'a retired standby',
   'a failover to a copy',
   'data left behind',
   'a choice of data',

@@ -3,7 +3,6 @@ import test from 'ava'
 import { FIRST_FORMAT } from '../store/format.ts'
 import type { Deployment } from './testing/world/deployments.ts'
 import type { Event } from './testing/world/events.ts'
-import { KNOWN_FAULTS } from './testing/world/known-faults.ts'
 import { runScenario, type Scenario } from './testing/world/scenario.ts'
 
 const PIN = 'skein.volumes=pin'
@@ -252,6 +251,102 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       ['update', 'web'],
     ],
   },
+  'a volume is reported late to a service whose only slot is not the first': {
+    sites: 'aabbc',
+    lagMs: 4_000,
+    seed: 878_012,
+    events: [
+      ['deploy', { name: 'db' }],
+      wait(12_000),
+      withData('db', [PER_SITE], { avoids: 'n1', volume: 'b' }),
+      wait(12_000),
+      withData('db', []),
+    ],
+  },
+  'a drain moves the data of an unused slot to a site': {
+    sites: '-a',
+    events: [
+      ['pause', 'n0'],
+      ['pause', 'n2'],
+      withData('db', []),
+      wait(600),
+      ['activate', 'n2'],
+      withData('db', [PER_SITE, MOVE], { volume: 'b' }),
+      wait(600),
+      ['drain', 'n1'],
+      wait(12_000),
+    ],
+  },
+  "another site's volume disappears from the only node that a slot can use": {
+    sites: 'a',
+    events: [
+      withData('db', [PER_SITE]),
+      wait(400),
+      ['change site', 'n1'],
+      wait(400),
+      ['replace disk', 'n1'],
+    ],
+  },
+  "a standby takes over after its primary's node has changed sites": {
+    sites: 'aa',
+    events: [
+      withData('db', ['skein.standby=on', PER_SITE], { volume: PER_SLOT }),
+      ['cut off', 'n2'],
+      wait(20_000),
+      ['heal'],
+      ['change site', 'n1', 2],
+      ['power off', 'n1'],
+      wait(70_000),
+    ],
+  },
+  "a job's task completes on a node that was cut off, while its successor is running": {
+    events: [
+      ['pause', 'n0'],
+      withData('dump', []),
+      wait(400),
+      ['cut off', 'n1'],
+      ['kill', 'dump'],
+      wait(12_000),
+    ],
+  },
+  'a service stops mounting a volume that another one copies': {
+    events: [withData('db', []), withData('app', [COPY]), wait(600), ['deploy', { name: 'db' }]],
+  },
+  'a pair ends while only its failing standby has the data': {
+    sites: 'aaabb',
+    seed: 404_672,
+    latencyMs: 7,
+    events: [
+      ['pause', 'n0'],
+      withData('db', ['skein.standby=5s', 'skein.update.first=node.id==n1'], { volume: 'd' }),
+      ['drain', 19],
+      ['update badly', 'db'],
+      ['heal'],
+      withData('app', [], { replicas: 3 }),
+      ['promote', 'db'],
+      ['replace disk', 17],
+      wait(70_000),
+      ['rejoin', 3],
+      ['replace disk', 21],
+      wait(70_000),
+      ['scale', 'db', 0],
+    ],
+  },
+  'a service is updated while one of its replicas lacks an address': {
+    events: [
+      web({ replicas: 6, order: 'stop-first', labels: ['skein.download-first=off'] }),
+      ['connect', 'web', 1],
+      wait(20_000),
+      ['update', 'web'],
+    ],
+  },
+  'new constraints exclude the node of a replica that is waiting for its update': {
+    events: [
+      ['deploy', { name: 'web', replicas: 3 }],
+      wait(400),
+      ['deploy', { name: 'web', replicas: 3, avoids: 'n2', volume: 'a' }],
+    ],
+  },
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {
@@ -262,6 +357,3 @@ for (const [title, scenario] of Object.entries(REGRESSIONS)) {
     if (format !== undefined) await t.notThrowsAsync(runScenario(latest))
   })
 }
-
-for (const [title, { scenario }] of Object.entries(KNOWN_FAULTS))
-  test.failing(title, (t) => t.notThrowsAsync(runScenario(scenario)))

@@ -3,7 +3,7 @@
  * stop, and their slots are free immediately. REJECTED and ORPHANED are the only observed states
  * that the leader may write for an assigned task. The enforcer applies the service's current
  * constraints, evicts only as many tasks as resources require, and ignores nodes that are not
- * active. The behaviour follows SwarmKit's
+ * active. Except during an update, the behaviour follows SwarmKit's
  * `manager/orchestrator/constraintenforcer/constraint_enforcer.go`.
  */
 import { FreeResources } from '../../store/specs/generic-resources.ts'
@@ -19,6 +19,8 @@ import { isLeaving } from './handover-placement.ts'
 import { reservationOf, sharesResources } from './node-usage.ts'
 import { isOnTrial, promotedService, serviceOnNode } from '../orchestrator/canaries.ts'
 import { isDirty } from '../orchestrator/outdated-tasks.ts'
+import { isJob } from '../orchestrator/service-mode.ts'
+import { isInProgress, isPaused } from '../orchestrator/update-progress.ts'
 
 /** Rejects the tasks that no longer fit on `node`. */
 export function enforceConstraints(plan: Plan, node: Node): void {
@@ -30,7 +32,7 @@ export function enforceConstraints(plan: Plan, node: Node): void {
     if (!shouldRun(task) || isUnassigned(task) || isStandby(task)) continue
     const { nanoCpus, memoryBytes } = reservationOf(task)
     const generic = sharesResources(task) ? [] : (task.genericResources ?? [])
-    if (!meetsConstraintExpressions(constraintsOf(plan, task), node)) {
+    if (isExcluded(plan, task, node)) {
       evict(plan, task, 'assigned node no longer meets constraints')
     } else if (
       exceeds(reservedTotal.nanoCpus, nanoCpus, total.nanoCpus) ||
@@ -48,6 +50,24 @@ export function enforceConstraints(plan: Plan, node: Node): void {
 
 function exceeds(reservedTotal: number, requested: number, total: number): boolean {
   return requested > 0 && reservedTotal + requested > total
+}
+
+function isExcluded(plan: Plan, task: Task, node: Node): boolean {
+  if (meetsConstraintExpressions(constraintsOf(plan, task), node)) return false
+  return !isLeftToUpdate(plan, task, node)
+}
+
+/**
+ * Whether an unfinished update has brought the constraints that exclude the node. Evicting such
+ * tasks would stop all of them at once, whatever the update's order and parallelism.
+ */
+function isLeftToUpdate(plan: Plan, task: Task, node: Node): boolean {
+  const service = plan.get('services', task.serviceId)
+  if (service === undefined || isJob(service.spec)) return false
+  if (!meetsConstraintExpressions(task.spec.Placement?.Constraints, node)) return false
+  const { state } = service.updateStatus ?? {}
+  // An update has no status until it has been planned for the first time.
+  return isInProgress(state) || isPaused(state) || service.meta.version > node.meta.version
 }
 
 /**

@@ -9,6 +9,7 @@ import { compareTaskStates, type Task } from '../../store/tables/tasks.ts'
 import { slotKeyOf } from '../indexes/slot-index.ts'
 import { isUsable } from '../orchestrator/slots.ts'
 import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
+import { isAtSite } from '../sites/site-slots.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 
 /** Makes `swarm` throw after the step in which the invariant is violated. */
@@ -39,6 +40,7 @@ function isOnlyOutdated({ store }: FakeSwarm, task: Task): boolean {
   return (
     template.ContainerSpec.Image !== task.spec.ContainerSpec.Image &&
     isUsable(node) &&
+    isAtSite(node, task.site) &&
     meetsConstraintExpressions(template.Placement?.Constraints, node) &&
     Labels?.[DOWNLOAD_FIRST_LABEL] !== 'off' &&
     !movesVolumes(Labels)

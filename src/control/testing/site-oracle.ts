@@ -26,7 +26,10 @@ export function watchSites(swarm: FakeSwarm, disks: FakeDisks): void {
     slotSites.set(slot, site)
     taskSites.set(task.id, site)
     // A node restarts its task in place, even if it has been relabelled a moment ago.
-    const isChosen = isPlaced(before, task) && task.restartDelay === undefined
+    const isRestart = task.restartDelay !== undefined
+    // After a takeover, the former primary's node gets the standby, wherever it is by now.
+    const isDeposed = (task.standby?.turn ?? 0) > 0
+    const isChosen = isPlaced(before, task) && !isRestart && !isDeposed
     const isAtSite = siteOf(store.get('nodes', nodeId)) === site
     if (isChosen && !isAtSite && !overtaken.has(planKey(nodeId, site)))
       violations.push(`slot ${slot} of site ${site} was assigned to ${nodeId}`)

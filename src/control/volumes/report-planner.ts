@@ -2,12 +2,18 @@
 import { isDeepStrictEqual } from 'node:util'
 import { features } from '../../store/features.ts'
 import { includes } from '../../store/specs/volume-version.ts'
-import type { SlotVolumes, VolumeClaim } from '../../store/tables/slot-volumes.ts'
+import {
+  slotVolumesId,
+  type SlotVolumes,
+  type VolumeClaim,
+} from '../../store/tables/slot-volumes.ts'
+import type { Task } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy, type StoredVolume } from '../../store/tables/volumes.ts'
 import type { Change, StoreView } from '../../store/view.ts'
 import type { Plan } from '../plan.ts'
 import { pairAt } from '../standbys/pair-state.ts'
 import { noteKeptVolume } from '../standbys/pair-volumes.ts'
+import { isStandby, shouldRun } from '../task-state.ts'
 import { claimsOf, reportOf, reportsNamed, substituteVolumeId } from './claims.ts'
 import { withFields, withoutCopies } from './copy-records.ts'
 import { maybeRelocate, strayTasks } from './record-starts.ts'
@@ -45,10 +51,18 @@ export class ReportPlanner {
     for (const { table, id, before, after } of changes) {
       if (table === 'volumes') this.#marked.add((after ?? before)?.name ?? '')
       if (table === 'slotVolumes') this.mark(after?.current.volumes ?? [])
+      if (table === 'tasks') this.#onTask(before, after)
       if (table !== 'nodes' || !isGone(store, id)) continue
       this.mark(store.find('volumes', 'nodeId', id).map(({ name }) => name))
       for (const { current } of store.find('slotVolumes', 'nodeId', id)) this.mark(current.volumes)
     }
+  }
+
+  /** A record does not follow its volumes to another node until its slot's pair has ended. */
+  #onTask(before: Task | undefined, after: Task | undefined): void {
+    if (!isActiveStandby(before) || isActiveStandby(after)) return
+    const record = this.#store.get('slotVolumes', slotVolumesId(before.serviceName, before.slot))
+    this.mark(record?.current.volumes ?? [])
   }
 
   /** Returns the names that it has examined. */
@@ -58,6 +72,10 @@ export class ReportPlanner {
       if (plan.fitsAll(() => planName(plan, name))) this.#marked.delete(name)
     return names
   }
+}
+
+function isActiveStandby(task: Task | undefined): task is Task {
+  return task !== undefined && isStandby(task) && shouldRun(task)
 }
 
 function planName(plan: Plan, name: string): void {

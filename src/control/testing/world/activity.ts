@@ -1,7 +1,9 @@
 /** Records which features have acted on each service, so that a test can tell if they meet. */
 import type { SlotVolumes } from '../../../store/tables/slot-volumes.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
+import type { StoreView } from '../../../store/view.ts'
 import { isOnTrial } from '../../orchestrator/canaries.ts'
+import { isStandby, shouldRun } from '../../task-state.ts'
 import type { World } from './world.ts'
 
 /** Whether each feature is at work when `task` is first reported to be running. */
@@ -53,6 +55,8 @@ export function watchActivity(world: World, seen: Set<string>): void {
   /** The running tasks that have lost their pair's turn. Only a contest wins it back. */
   const deposed = new Set<string>()
   const onTask = (before: Task | undefined, task: Task): void => {
+    if (before?.standby !== undefined && shouldRun(before) && isRetired(store, task))
+      seen.add('a retired standby')
     if (task.status.state !== 'running') return
     if (before?.status.state !== 'running') onRunning(task)
     else if (before.standby === undefined && task.standby !== undefined) deposed.add(task.id)
@@ -67,6 +71,13 @@ export function watchActivity(world: World, seen: Set<string>): void {
       else if (table === 'services') seen.add(`the state ${after.updateStatus?.state}`)
     }
   })
+}
+
+/** Whether a standby has been given up while its node is down. */
+function isRetired(store: StoreView, task: Task): boolean {
+  const { status, spec } = store.get('nodes', task.nodeId) ?? {}
+  const isDown = status?.state === 'down' && spec?.Availability === 'active'
+  return isDown && task.desiredState === 'shutdown' && isStandby(task)
 }
 
 function recordedEvents({ usedCopy, abandoned, claims = [] }: SlotVolumes): string[] {

@@ -84,6 +84,15 @@ const CAUSES: Record<string, (stop: Stop) => boolean> = {
     const moves = store.find('slotVolumes', 'nodeId', task.nodeId).map(({ move }) => move?.phase)
     return (current !== undefined && current.nodeId !== task.nodeId) || moves.includes('final-copy')
   },
+  'another task has completed its slot': ({ store, task }) =>
+    store
+      .find('tasks', 'slot', slotKey(task))
+      .some(
+        ({ jobIteration, status }) =>
+          status.state === 'complete' &&
+          jobIteration !== undefined &&
+          jobIteration === task.jobIteration,
+      ),
   'its job has been run again': ({ task, service }) =>
     task.jobIteration !== undefined && task.jobIteration !== iterationOf(service),
 }
@@ -180,7 +189,10 @@ class AvailabilityOracle {
     const live = store.find('tasks', 'serviceId', service.id).filter(shouldRun)
     // A slot whose new task fits nowhere does not hold up one whose new task does.
     const place = { service, slot: task.slot, site: task.site }
-    const fits = store.list('nodes').some((n) => suits(place, n) && hasCapacity(store, place, n))
+    const fits =
+      // On a full network, the new task gets the address that the old one is about to give up.
+      usesMacvlan(task) ||
+      store.list('nodes').some((n) => suits(place, n) && hasCapacity(store, place, n))
     const isHeldUp = (each: Task): boolean =>
       isLost(store, each) || (fits && isUnassigned(each) && each.status.err !== undefined)
     const down = slots.values().filter((key) => {

@@ -35,11 +35,12 @@ export const LABELS = [...MAIN_LABELS.flat(), ...OTHER_LABELS]
 
 /** The order is random too, because it decides which of two conflicting labels is left out. */
 const anyLabels = fc
-  .tuple(fc.shuffledSubarray(MAIN_LABELS), fc.nat(11), fc.subarray(OTHER_LABELS, { maxLength: 3 }))
-  .map(([main, variant, others]) => [
-    ...main.map((values) => at(values, variant % values.length)),
-    ...others,
-  ])
+  .tuple(
+    fc.shuffledSubarray([...MAIN_LABELS.keys()]),
+    fc.tuple(...MAIN_LABELS.map((values) => fc.constantFrom(...values))),
+    fc.subarray(OTHER_LABELS, { maxLength: 3 }),
+  )
+  .map(([order, main, others]) => [...order.map((index) => at(main, index)), ...others])
 
 const GIB = 1024 ** 3
 
@@ -91,7 +92,7 @@ const ANY_SERVICE = {
   ...COMMON,
   labels: anyLabels,
   parallelism: fc.constantFrom(1, 1, 2),
-  onFailure: fc.constantFrom('continue', 'pause', 'rollback'),
+  onFailure: fc.constantFrom('continue', 'pause', 'pause', 'rollback'),
   avoids: fc.constantFrom(undefined, undefined, undefined, undefined, 'n1', 'n2'),
 }
 

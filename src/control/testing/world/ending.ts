@@ -11,6 +11,7 @@ import { isDirty } from '../../orchestrator/outdated-tasks.ts'
 import { isJob } from '../../orchestrator/service-mode.ts'
 import { isStandby, isUnassigned, shouldRun } from '../../task-state.ts'
 import { missingTrouble } from '../../volumes/data-conflicts.ts'
+import { ownersOf } from '../../volumes/shared-volumes.ts'
 import { dataNotice } from '../../volumes/volume-notices.ts'
 import { applyEvent, maybeChoose, repair } from './events.ts'
 import { excuseFor, groupsOf, isServed, wantedSlots, type WantedSlot } from './gaps.ts'
@@ -214,10 +215,15 @@ export async function assertAtRest(world: World): Promise<void> {
 
 /** A service's objects may only be rewritten at rest to record the regular copies of its data. */
 function versionsAtRest({ swarm }: World, service: Service): object[] {
-  const isCopied = sharers(swarm.store, service).some(
+  const { store } = swarm
+  const records = store.find('slotVolumes', 'serviceId', service.id)
+  // A service that no longer mounts a volume keeps its record, which follows the others' copies.
+  const owners = records
+    .flatMap(({ current }) => ownersOf(store, current.nodeId, current.volumes))
+    .flatMap(({ serviceId }) => store.get('services', serviceId) ?? [])
+  const isCopied = [...sharers(store, service), ...owners].some(
     ({ spec: { Labels = {} } }) => VOLUME_COPY_LABEL in Labels || wantsStandby(Labels),
   )
-  const records = swarm.store.list('slotVolumes').filter((each) => each.serviceId === service.id)
   const objects = isCopied ? [service] : [service, ...swarm.tasks(service.id), ...records]
   return objects.map(({ id, meta }) => ({ id, version: meta.version }))
 }

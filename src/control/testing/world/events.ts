@@ -17,7 +17,6 @@ import { runJob } from '../../commands/job-commands.ts'
 import { createNetwork } from '../../commands/network-commands.ts'
 import { cancelRebalance, requestRebalance } from '../../commands/rebalance-commands.ts'
 import { isJob, serviceMode } from '../../orchestrator/service-mode.ts'
-import { ineligibleReason } from '../../rebalancing/eligibility.ts'
 import { acceptMoves, chooseVolumes } from '../../volumes/volume-choices.ts'
 import { withImage, withTemplate } from '../specs.ts'
 import { LABELS, RESERVATIONS, deploy, maybeWrite, specActions, withLabel } from './deployments.ts'
@@ -106,9 +105,7 @@ const ON_SERVICE = {
     const options = { nowMs: 0, replace: true }
     if (isJob(service.spec)) maybeWrite(swarm, () => runJob(swarm.store, service, options))
   },
-  rebalance({ swarm }, service) {
-    if (ineligibleReason(service.spec) === undefined) swarm.write(requestRebalance(service, 'now'))
-  },
+  rebalance: ({ swarm }, service) => maybeWrite(swarm, () => requestRebalance(service, 'now')),
   'cancel rebalance': ({ swarm }, service) => maybeWrite(swarm, () => cancelRebalance(service)),
   'accept volumes'(world, { id }) {
     world.onOperator?.('dismiss')

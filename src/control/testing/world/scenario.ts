@@ -1,6 +1,8 @@
 /** Draws and runs a random world (docs/internals/testing.md). Every run of it is the same. */
 import * as fc from 'fast-check'
 import { LATEST_FORMAT } from '../../../store/format.ts'
+import { RETURN_GRACE_MS } from '../../returning-nodes.ts'
+import { RETIRE_AFTER_MS } from '../../standbys/standby-upkeep.ts'
 import { FakeSwarm } from '../fake-swarm.ts'
 import { watchHandovers } from '../handover-oracle.ts'
 import { watchPairs } from '../pair-oracle.ts'
@@ -65,7 +67,13 @@ export const PLAIN_EVENTS: readonly EventType[] = [
 ]
 
 /** Many events follow each other closely, so that they race with the leader's reactions. */
-const anyPause = fc.constantFrom(0, 0, 0, 20, 60, 300, 600, 600, 3_000, 12_000, 20_000, 70_000)
+const PAUSES_MS = [0, 0, 0, 20, 60, 300, 600, 600, 3_000, 12_000, 20_000, 70_000]
+
+/** A long outage retires a standby, and outlasts the grace period of returning nodes. */
+const anyPause = fc.oneof(
+  { weight: 40, arbitrary: fc.constantFrom(...PAUSES_MS) },
+  fc.constant(Math.max(RETIRE_AFTER_MS, RETURN_GRACE_MS) + 20_000),
+)
 
 function anyScenarioOf(
   anyStart: fc.Arbitrary<Deployment[]>,
