@@ -365,10 +365,6 @@ export class Planner {
     if (before === undefined || before.serviceId === '') return
     const { serviceId, slot, current, move } = before
     this.#markSlot(serviceId, slot)
-    // A slot without a site joins the one to which its data has moved.
-    const summary = this.#summaries.get(serviceId)
-    if (summary !== undefined && after?.current.nodeId !== current.nodeId)
-      summary.changedSites = undefined
     // The node's constraints were not enforced during the first copy.
     if (move?.phase === 'first-copy') this.#worklist.nodes.add(current.nodeId)
   }

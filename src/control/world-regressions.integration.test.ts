@@ -340,6 +340,25 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       ['update', 'web'],
     ],
   },
+  "an update's constraints exclude the only canary node, which has data that may move": {
+    events: [
+      ['pause', 'n0'],
+      withData('db', [MOVE]),
+      wait(400),
+      withData('db', [MOVE, 'skein.update.first=node.id==n1'], { avoids: 'n1' }),
+      wait(3_000),
+    ],
+  },
+  'a node with the data of an unused slot joins a site': {
+    sites: 'a',
+    events: [
+      withData('db', []),
+      wait(400),
+      withData('db', [PER_SITE]),
+      wait(400),
+      ['change site', 'n0', 1],
+    ],
+  },
   'new constraints exclude the node of a replica that is waiting for its update': {
     events: [
       ['deploy', { name: 'web', replicas: 3 }],

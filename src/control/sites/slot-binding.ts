@@ -21,7 +21,7 @@ export function bindSlots({ plan, service: { id }, summary }: ServiceWork): bool
   if (service === undefined || count === undefined) return true
   const lacksSlots = (site: string): boolean =>
     slotsAt(plan, service, site).length < count && siteState(plan, service, site) !== 'absent'
-  const isDue = summary.changedSites?.values().some(lacksSlots) ?? true
+  const isDue = [...(summary.changedSites ?? sitesOf(plan.store, service))].some(lacksSlots)
   if (isDue && !plan.fitsAll(() => extendBindings(plan, service, count))) return false
   summary.changedSites = new Set()
   return true

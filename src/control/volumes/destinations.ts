@@ -4,6 +4,7 @@ import { SITE_LABEL } from '../../store/specs/node-labels.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
+import { isOnTrial } from '../orchestrator/canaries.ts'
 import { buildTask } from '../orchestrator/slots.ts'
 import type { Plan } from '../plan.ts'
 import { propertyReader } from '../scheduler/constraints.ts'
@@ -17,6 +18,7 @@ import {
 } from '../scheduler/filters.ts'
 import { NodeUsage } from '../scheduler/node-usage.ts'
 import { rankNodes } from '../scheduler/ranking.ts'
+import { isUnassigned } from '../task-state.ts'
 import { completeCopies } from './copy-records.ts'
 import { overlaps, ownersOf, usersOf, volumesOf } from './shared-volumes.ts'
 import { formatVolumes } from './task-volumes.ts'
@@ -47,10 +49,13 @@ export class Destinations {
       const service = plan.get('services', serviceId)
       if (service === undefined) return []
       const source = sourceOfSlot(plan.store, service, number)
-      const task = buildTask(plan, source, { id, number, nodeId: '', desiredState: 'running' })
-      const isUsed = (plan.slots.get(serviceId, number)?.tasks.length ?? 0) > 0
+      const { tasks = [], live = [] } = plan.slots.get(serviceId, number) ?? {}
+      // A waiting canary decides where the data goes. It would leave any other node again.
+      const task =
+        live.findLast((each) => isUnassigned(each) && isOnTrial(service, each)) ??
+        buildTask(plan, source, { id, number, nodeId: '', desiredState: 'running' })
       const requirements = buildRequirements(task, service, plan.store)
-      return { requirements, task: isUsed ? task : undefined }
+      return { requirements, task: tasks.length > 0 ? task : undefined }
     })
   }
 

@@ -17,6 +17,7 @@ import { isCanaryNode, isOnTrial } from '../../orchestrator/canaries.ts'
 import { isDirty } from '../../orchestrator/outdated-tasks.ts'
 import { isGlobal, iterationOf } from '../../orchestrator/service-mode.ts'
 import { isLost } from '../../orchestrator/slots.ts'
+import { isRollingBack } from '../../orchestrator/unfinished-updates.ts'
 import { updateSettings } from '../../orchestrator/update-settings.ts'
 import { isStandby, isUnassigned, shouldRun } from '../../task-state.ts'
 import { excuseFor, groupsOf, isServed, wantedSlots, type WantedSlot } from './gaps.ts'
@@ -56,8 +57,10 @@ interface Gap {
 const CAUSES: Record<string, (stop: Stop) => boolean> = {
   'its node is down': ({ node }) => node.status.state === 'down',
   /** A task that takes its data along keeps running until the final copy. */
-  'its node is drained'({ store, task, service, node }) {
-    const isMoved = takesDataAlong(service) && task.spec.ContainerSpec.Mounts !== undefined
+  'its node is drained'({ store, task, service, node, others }) {
+    // A canary's slot may return to a promoted spec that has no volume.
+    const hasData = [task, ...others].every(({ spec }) => spec.ContainerSpec.Mounts !== undefined)
+    const isMoved = takesDataAlong(service) && hasData
     const isHeld = sharers(store, service).some(({ spec }) => isPinned(spec.Labels))
     const awaitsCopy = isMoved && !isHeld && task.jobIteration === undefined
     return node.spec.Availability === 'drain' && !awaitsCopy
@@ -93,6 +96,11 @@ const CAUSES: Record<string, (stop: Stop) => boolean> = {
           jobIteration !== undefined &&
           jobIteration === task.jobIteration,
       ),
+  /** The leader hands over to prepared tasks before it judges the update. */
+  'its update has failed in the same pass': ({ store, service, others }) =>
+    isRollingBack(service) &&
+    service.specVersion === store.index &&
+    others.some(({ handover }) => handover !== undefined),
   'its job has been run again': ({ task, service }) =>
     task.jobIteration !== undefined && task.jobIteration !== iterationOf(service),
 }
@@ -162,10 +170,12 @@ class AvailabilityOracle {
   }
 
   /** Whether the facts have changed while the leader's proposal was in flight. */
-  #isOvertaken({ service, node, others }: Stop): boolean {
+  #isOvertaken({ task, service, node, others }: Stop): boolean {
     const { latencyMs, clock } = this.#world.swarm
     const sinceMs = latencyMs > 0 ? clock.monotonicMs() - latencyMs : Infinity
-    return [service, node, ...others].some(({ id }) => (this.#changedMs.get(id) ?? 0) > sinceMs)
+    return [task, service, node, ...others].some(
+      ({ id }) => (this.#changedMs.get(id) ?? 0) > sinceMs,
+    )
   }
 
   /** Only an update or a rebalancing may stop a task that could have kept running. */

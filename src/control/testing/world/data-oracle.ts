@@ -36,6 +36,8 @@ export class DataOracle {
   readonly #writers = new Map<string, Task>()
   /** `service.slot volume` → when its last writer’s node was last unable to run the slot. */
   readonly #evictedMs = new Map<string, number>()
+  /** `service.slot volume` → the node to which the slot was last assigned. */
+  readonly #assignedNodes = new Map<string, string>()
   /** The tasks that the leader has only just seen running → since when. */
   readonly #newWriters = new Map<string, number>()
   /** The tasks that have started without their slot's last writes → when they began to run. */
@@ -72,7 +74,7 @@ export class DataOracle {
 
   /** Call once the swarm has converged. */
   assertSettled(): void {
-    const { disks, containers } = this.#world
+    const { swarm, disks, containers } = this.#world
     const destroyed = disks.lostWriters()
     assert(this.#hasLostDisk || destroyed.length === 0, 'data: writes were destroyed')
     for (const task of containers) {
@@ -80,10 +82,11 @@ export class DataOracle {
       if (name === undefined) continue
       const [key, isReported] = [keyOf(task, name), this.#isReported(task)]
       const displaced = this.#displaced.get(key)
-      // A pair's lasting notice is about data that was set aside, and a lost disk leaves none.
+      // A pair's lasting notice is about data that was set aside. A lost disk or node leaves none.
       const isComplete =
         displaced === undefined ||
         destroyed.includes(displaced.id) ||
+        swarm.store.get('nodes', displaced.nodeId) === undefined ||
         disks.hasWritesOf(task, displaced.id)
       assert(isComplete || isReported, `data: the pair of ${key} lacks writes, and nothing says so`)
       assert(!isReported || this.#mayHaveLoss(task, name), `data: ${key} has a false notice`)
@@ -168,6 +171,10 @@ export class DataOracle {
 
   #onAssignment(task: Task, name: string): void {
     const key = keyOf(task, name)
+    const hasMoved = this.#assignedNodes.get(key) !== task.nodeId
+    this.#assignedNodes.set(key, task.nodeId)
+    // A job follows the takeovers of the service whose volume it shares.
+    if (!hasMoved || (task.jobIteration !== undefined && this.#isPaired(task.nodeId, name))) return
     const writer = this.#writers.get(key)
     if (writer === undefined || writer.nodeId === task.nodeId || !this.#lacks(task, writer)) return
     this.#noteEvictions()
@@ -208,8 +215,7 @@ export class DataOracle {
     this.#incomplete.add(name)
     const node = this.#world.node(task.nodeId)
     const { writes } = defined(disks.volumes.get(`${task.nodeId}/${name}`), 'an open volume')
-    const paired = [...node.sides.keys()].flatMap((each) => node.tasksIn(each))
-    if (paired.some((other) => this.#nameOf(other) === name)) {
+    if (this.#isPaired(task.nodeId, name)) {
       // The service that has the standby reports a takeover for its jobs too.
       if (task.jobIteration === undefined) this.#displaced.set(key, writer)
       assert(writes.size > 0 || this.#hasLostDisk, `data: the pair of ${key} started empty`)
@@ -225,6 +231,12 @@ export class DataOracle {
     const isFailover = (this.#hasHadOutage || this.#hasLostDisk) && disks.received.has(writes)
     const isProtected = isPinned(service.spec.Labels) || (takesDataAlong(service) && !isFailover)
     assert(!isProtected, `data: ${key} has started on ${task.nodeId} without its data`)
+  }
+
+  #isPaired(nodeId: string, name: string): boolean {
+    const node = this.#world.node(nodeId)
+    const paired = [...node.sides.keys()].flatMap((each) => node.tasksIn(each))
+    return paired.some((task) => this.#nameOf(task) === name)
   }
 
   /**
@@ -247,7 +259,8 @@ export class DataOracle {
       const task = store.get('tasks', id)
       const node = store.get('nodes', task?.nodeId ?? '')
       const isCurrent = task && shouldRun(task) && node && isUsable(node)
-      if (!isCurrent || this.#isReported(task)) this.#unreported.delete(id)
+      if (!isCurrent || this.#isReported(task) || this.#isReportedByService(task))
+        this.#unreported.delete(id)
       else if (swarm.control.planner === undefined) this.#unreported.set(id, clock.monotonicMs())
       else {
         const message = `data: ${task.serviceName}.${task.slot} lacks data, and nothing says so`
@@ -280,6 +293,14 @@ export class DataOracle {
     if (record === undefined) return false
     const notice = dataNotice(store, record, record.current.nodeId)
     return notice !== undefined || divergedVolumes(store, record).length > 0
+  }
+
+  /** A job's loss may be reported by the service whose volume it shares. */
+  #isReportedByService(job: Task): boolean {
+    const isBeside = (task: Task): boolean =>
+      task.nodeId === job.nodeId && this.#nameOf(task) === this.#nameOf(job)
+    const beside = job.jobIteration === undefined ? [] : this.#world.containers.filter(isBeside)
+    return beside.some((task) => this.#isReported(task))
   }
 
   #recordOf({ serviceName, slot }: Task) {
