@@ -31,5 +31,8 @@ export async function installBareMachine(t: ExecutionContext, guest: DebianGuest
   t.regex(label, /^docker-default \(enforce\)|:container_t:/)
   const report = await guest.run('skein doctor')
   t.regex(report, /^ok +programs: carried by Skein: crun .*conmon .*iproute2, nftables .*restic/m)
-  t.regex(report, /^ok +programs: from this host: mount \(\/usr\/bin\/mount\)/m)
+  // A minimal Debian testing has no mount.
+  const hasMount = (await guest.run('command -v mount || :')).trim() !== ''
+  const source = hasMount ? 'from this host' : 'carried by Skein'
+  t.regex(report, new RegExp(`^ok +programs: ${source}: .*\\bmount\\b`, 'm'))
 }
