@@ -14,9 +14,10 @@ import { cgroupsOf, listDirectory, listPids, readText } from '../../harness/proc
 /**
  * Parts of the data directory that are excluded from the measurements. Their size is bounded, but
  * they do not reach their limits within minutes: images from peers are kept for an hour, the Raft
- * log is rewritten after several megabytes, and snapshots hold the IDs of the last 10,000 requests.
+ * log is rewritten after several megabytes, snapshots hold the IDs of the last 10,000 requests, and
+ * the timeline is rotated at 512 KiB.
  */
-const BOUNDED_PATHS = ['images', 'swarm/raft', 'swarm/snapshots']
+const BOUNDED_PATHS = ['images', 'swarm/raft', 'swarm/snapshots', 'timeline']
 
 /** Takes all measurements. `tasks` holds the ID of every task seen so far. */
 export async function takeSnapshot(
