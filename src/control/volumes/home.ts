@@ -4,6 +4,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { VolumeLocation } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { hasStopped } from '../orchestrator/slots.ts'
+import { updateSettings } from '../orchestrator/update-settings.ts'
 import type { Plan } from '../plan.ts'
 import { devices } from '../scheduler/device-filters.ts'
 import {
@@ -80,11 +81,14 @@ export function isHomeReady(plan: Plan, task: Task, { nodeId, obstacle }: Home):
   if (obstacle !== undefined || pairedSlot(plan, task)?.standby.nodeId === nodeId) return false
   if (plan.store.get('nodes', nodeId)?.status.state !== 'ready') return false
   if (task.desiredState === 'ready') return true
+  // With `stop-first`, a full pass may have left it to the next one to stop the previous task.
+  const service = plan.get('services', task.serviceId)
+  const mayOverlap = service !== undefined && updateSettings(service).order === 'start-first'
   return plan.tasksOfNode(nodeId).every((other) => {
     if (!isSameSlot(task, other) || hasStopped(plan, other)) return true
     // A task that has survived an outage makes its successor unnecessary.
     const isSurvivor = other.status.state === 'running' && other.specVersion === task.specVersion
-    return shouldRun(other) && !isSurvivor
+    return mayOverlap && shouldRun(other) && !isSurvivor
   })
 }
 

@@ -9,8 +9,10 @@ import { removeService, updateCluster } from '../commands/commands.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { SECOND_NS, withImage, withMounts, volume, withTemplate } from '../testing/specs.ts'
+import { homeAt, isHomeReady } from './home.ts'
 import { acceptMoves } from './volume-choices.ts'
 import { moveNotice } from './volume-notices.ts'
+import { locationOf } from './volume-records.ts'
 import { RELEASED_RECORDS_MAX } from './record-starts.ts'
 
 const PINNED = { Labels: { 'skein.volumes': 'pin' } }
@@ -401,4 +403,18 @@ test('a new slot cannot displace a slot that is waiting for its previous task to
   fixture.swarm.behaviours.clear()
   await fixture.swarm.settle(200)
   t.deepEqual([fixture.nodes, fixture.task.slot], [['n1'], 1])
+})
+
+test('only with start-first is a successor assigned before its predecessor is told to stop', async (t) => {
+  for (const [spec, expected] of [
+    [database(), false],
+    [database(START_FIRST), true],
+  ] as const) {
+    const { swarm, id } = await Fixture.start(spec)
+    const running = defined(swarm.running(id)[0], 'a task')
+    const next = { ...running, id: 'next', nodeId: '', specVersion: running.specVersion + 1 }
+    const plan = defined(swarm.control.planner, 'a leader').emptyPlan()
+    const home = homeAt(plan, swarm.service(id), next, locationOf(plan, running))
+    t.is(isHomeReady(plan, next, home), expected)
+  }
 })

@@ -7,6 +7,7 @@ import { VOLUME_COPY_LABEL } from '../../../store/specs/service-labels.ts'
 import type { Node } from '../../../store/tables/nodes.ts'
 import type { Service } from '../../../store/tables/services.ts'
 import { lacksData, slotKey, type Task } from '../../../store/tables/tasks.ts'
+import { isAllocated } from '../../allocator/endpoints.ts'
 import { isDirty } from '../../orchestrator/outdated-tasks.ts'
 import { isJob } from '../../orchestrator/service-mode.ts'
 import { isStandby, isUnassigned, shouldRun } from '../../task-state.ts'
@@ -145,9 +146,11 @@ function problemsOf(world: World, service: Service): string[] {
     )
   })
   const count = groups.reduce((sum, group) => sum + group.count, 0)
+  // Another service may have taken its port.
+  const isUpdatable = !isStalled && isAllocated(service)
   return [
     slots.length > count && !isJob(service.spec) && `${name} has too many slots`,
-    !isStalled && service.canary && `${name} is stuck with its canaries ${service.canary.state}`,
+    isUpdatable && service.canary && `${name} is stuck with its canaries ${service.canary.state}`,
     ...strays.map(({ nodeId }) => !isStalled && `${name} runs on the ineligible node ${nodeId}`),
     ...slots.map((slot) => {
       const reasons = slot.tasks.map(({ status }) => status.err ?? status.state).join(', ')
@@ -195,6 +198,7 @@ export async function assertAtRest(world: World): Promise<void> {
   const { keptCount } = world.disks.contents
   for (const { spec } of store.list('services'))
     await applyEvent(world, ['accept volumes', spec.Name])
+  const homes = new Map(store.list('slotVolumes').map(({ id, current }) => [id, current.nodeId]))
   await applyEvent(world, ['restart leader'])
   await world.wait(2_000)
   const decisions = (): object[] => [
@@ -208,6 +212,8 @@ export async function assertAtRest(world: World): Promise<void> {
   // A scheduled copy may now set the accepted data aside, which causes a new notice.
   if (world.disks.contents.keptCount > keptCount) return
   for (const record of store.list('slotVolumes').filter(({ serviceId }) => serviceId !== '')) {
+    // A slot that was still waiting for a lease has only now started without its data.
+    if (homes.get(record.id) !== record.current.nodeId) continue
     const notice = dataNotice(store, record, record.current.nodeId)
     ok(notice === undefined, `data: a notice has come back: ${notice?.message}`)
   }

@@ -1,0 +1,79 @@
+/* Faults of the planner that random worlds have found. Fix one, and make it a regression test. */
+import test from 'ava'
+import { runScenario, type Scenario } from './testing/world/scenario.ts'
+
+const PER_SITE = 'skein.replicas-per-site=1'
+
+/** The titles describe the correct behaviour, and the patterns match today's failures. */
+const KNOWN_FAULTS: Readonly<Record<string, readonly [RegExp, Scenario]>> = {
+  'an update keeps to its parallelism when a blocked drain is cancelled': [
+    /in spite of the parallelism/,
+    {
+      sites: 'a',
+      events: [
+        ['pause', 'n0'],
+        ['deploy', { name: 'db', replicas: 2, labels: ['skein.volumes=move'], volume: 'd' }],
+        ['wait', 1_000],
+        ['update', 'db'],
+        ['drain', 'n1'],
+        ['wait', 1_000],
+        ['activate', 'n1'],
+      ],
+    },
+  ],
+  'a service that is rolled back from replicas per site returns to the volume that it shared': [
+    /is split, and nothing says so/,
+    {
+      sites: 'aabb',
+      latencyMs: 35,
+      events: [
+        ['deploy', { name: 'web', volume: 'a' }],
+        ['deploy', { name: 'db' }],
+        ['deploy', { name: 'app', volume: 'a' }],
+        ['wait', 600],
+        ['deploy', { name: 'app', labels: [PER_SITE, 'skein.update.first=node.id==n1'] }],
+        ['deploy', { name: 'dump' }],
+        ['rollback', 'app'],
+      ],
+    },
+  ],
+  "the standby that a takeover leaves behind does not take another task's host port": [
+    /a host port is used twice/,
+    {
+      sites: 'aabb',
+      seed: 598_795,
+      events: [
+        ['deploy', { name: 'db', labels: [PER_SITE, 'skein.standby=5s'], volume: 'd' }],
+        ['deploy', { name: 'dump', labels: [PER_SITE], volume: 'd', mode: 'job' }],
+        ['deploy', { name: 'web', replicas: 2, volume: 'a' }],
+        ['split pair', 0],
+        ['exclude', 3],
+        [
+          'deploy',
+          {
+            name: 'db',
+            reserves: 'host port',
+            labels: [
+              'skein.partition=single:5s',
+              'skein.replicas-per-site=2',
+              'skein.volumes=pin',
+              'skein.download-first=off',
+            ],
+            volume: 'c-{{.Task.Slot}}',
+          },
+        ],
+        ['wait', 600],
+        ['drain', 7],
+        ['wait', 20_000],
+      ],
+    },
+  ],
+}
+
+for (const [title, [pattern, scenario]] of Object.entries(KNOWN_FAULTS)) {
+  test.failing(title, async (t) => {
+    const failure = await runScenario(scenario).catch((error: unknown) => String(error))
+    // Any other outcome passes, which ava reports as an error.
+    t.notRegex(failure ?? '', pattern)
+  })
+}
