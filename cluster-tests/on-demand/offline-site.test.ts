@@ -18,10 +18,13 @@ async function problemsOn({ socket }: Daemon): Promise<string[]> {
 }
 
 function untilProblems(daemon: Daemon, ...expected: readonly string[]): Promise<boolean> {
+  // The expected state may have passed by the time that the wait ends.
+  const history: string[] = []
   const check = async (): Promise<boolean> => {
     const problems = (await problemsOn(daemon)).join()
-    if (problems !== expected.join()) throw new Error(`the problems are: ${problems}`)
-    return true
+    if (problems === expected.join()) return true
+    if (problems !== history.at(-1)) history.push(problems)
+    throw new Error(`the problems were, in turn: [${history.join('], [')}]`)
   }
   return until(`the problems [${expected.join()}]`, check, 120_000)
 }
