@@ -320,7 +320,7 @@ for (const [event, happen] of Object.entries({
   })
 }
 
-test('a constraint that was added without replacing any task is enforced at once', async (t) => {
+test('a constraint that was added without replacing any task is enforced immediately', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.start(1)
   const id = swarm.createService(serviceSpec('web', 4))

@@ -59,7 +59,7 @@ function isExcluded(plan: Plan, task: Task, node: Node): boolean {
 
 /**
  * Whether an unfinished update has brought the constraints that exclude the node. Evicting such
- * tasks would stop all of them at once, whatever the update's order and parallelism.
+ * tasks would stop all of them together, whatever the update's order and parallelism.
  */
 function isLeftToUpdate(plan: Plan, task: Task, node: Node): boolean {
   const service = plan.get('services', task.serviceId)

@@ -297,10 +297,10 @@ export class DataOracle {
 
   /** A job's loss may be reported by the service whose volume it shares. */
   #isReportedByService(job: Task): boolean {
-    const isBeside = (task: Task): boolean =>
+    const isSharer = (task: Task): boolean =>
       task.nodeId === job.nodeId && this.#nameOf(task) === this.#nameOf(job)
-    const beside = job.jobIteration === undefined ? [] : this.#world.containers.filter(isBeside)
-    return beside.some((task) => this.#isReported(task))
+    const users = job.jobIteration === undefined ? [] : this.#world.containers.filter(isSharer)
+    return users.some((task) => this.#isReported(task))
   }
 
   #recordOf({ serviceName, slot }: Task) {
