@@ -1,7 +1,7 @@
 # Runs in the guest of devices.test.ts. $specs is the host's folder with the stand-in GPU. The major
 # number 60 has no driver, so opening an allowed node fails with "No such device".
 is "$(stat -fc %T /sys/fs/cgroup)" cgroup2fs
-cp "$(PATH=/mnt/host/usr/sbin:/mnt/host/usr/bin command -v runc)" /opt/runc
+cp "$(command -v runc)" /opt/runc
 echo 'SKEIN_ADD_RUNTIME=other=/opt/runc' >>/etc/default/skein
 systemctl restart skein
 api /swarm/init -d '{}'

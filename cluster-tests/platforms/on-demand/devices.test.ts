@@ -9,7 +9,7 @@ import { BUILD_FOLDER } from '../debian/skein-package.ts'
 
 debianTest('containers get GPUs and newly plugged devices with cgroup v2', async (t) => {
   using network = await GuestNetwork.create()
-  await using guest = await DebianGuest.start(network, { kernel: 'uml' })
+  await using guest = await DebianGuest.start(network, { kernel: 'uml', packages: ['runc'] })
   await guest.installSkein()
   using specs = mkdtempDisposableSync(join(BUILD_FOLDER, 'cdi-'))
   writeStandInGpu(specs.path)
