@@ -59,7 +59,8 @@ const CAUSES: Record<string, (stop: Stop) => boolean> = {
   /** A task that takes its data along keeps running until the final copy. */
   'its node is drained'({ store, task, service, node, others }) {
     // A canary's slot may return to a promoted spec that has no volume.
-    const hasData = [task, ...others].every(({ spec }) => spec.ContainerSpec.Mounts !== undefined)
+    const relevant = service.canary === undefined ? [task] : [task, ...others]
+    const hasData = relevant.every(({ spec }) => spec.ContainerSpec.Mounts !== undefined)
     const isMoved = takesDataAlong(service) && hasData
     const isHeld = sharers(store, service).some(({ spec }) => isPinned(spec.Labels))
     const awaitsCopy = isMoved && !isHeld && task.jobIteration === undefined
@@ -199,12 +200,12 @@ class AvailabilityOracle {
     const live = store.find('tasks', 'serviceId', service.id).filter(shouldRun)
     // A slot whose new task fits nowhere does not hold up one whose new task does.
     const place = { service, slot: task.slot, site: task.site }
-    const fits =
-      // On a full network, the new task gets the address that the old one is about to give up.
-      usesMacvlan(task) ||
-      store.list('nodes').some((n) => suits(place, n) && hasCapacity(store, place, n))
+    const fits = store.list('nodes').some((n) => suits(place, n) && hasCapacity(store, place, n))
+    // On a full network, the new task gets the address that the old one is about to give up.
+    const isStuck = ({ status: { err } }: Task): boolean =>
+      err !== undefined && (fits || err.includes('no free address'))
     const isHeldUp = (each: Task): boolean =>
-      isLost(store, each) || (fits && isUnassigned(each) && each.status.err !== undefined)
+      isLost(store, each) || (isUnassigned(each) && isStuck(each))
     const down = slots.values().filter((key) => {
       return live.some((each) => slotKeyOf(each) === key && !isHeldUp(each))
     })

@@ -282,7 +282,10 @@ export class DataOracle {
       if (task === undefined || !shouldRun(task)) this.#newWriters.delete(id)
       else if (clock.monotonicMs() - sinceMs >= IN_FLIGHT_MS + latencyMs) {
         this.#newWriters.delete(id)
-        this.#writers.set(keyOf(task, this.#nameOf(task) ?? ''), task)
+        const key = keyOf(task, this.#nameOf(task) ?? '')
+        this.#writers.set(key, task)
+        // A standby takes over without an assignment.
+        this.#assignedNodes.set(key, task.nodeId)
       }
     }
   }

@@ -6,6 +6,7 @@ import { findPair, pairDefinedBy, partnerOf, wantsStandby } from '../../../store
 import { VOLUME_COPY_LABEL } from '../../../store/specs/service-labels.ts'
 import type { Node } from '../../../store/tables/nodes.ts'
 import type { Service } from '../../../store/tables/services.ts'
+import { slotVolumesId } from '../../../store/tables/slot-volumes.ts'
 import { lacksData, slotKey, type Task } from '../../../store/tables/tasks.ts'
 import { isAllocated } from '../../allocator/endpoints.ts'
 import { isDirty } from '../../orchestrator/outdated-tasks.ts'
@@ -199,6 +200,9 @@ export async function assertAtRest(world: World): Promise<void> {
   for (const { spec } of store.list('services'))
     await applyEvent(world, ['accept volumes', spec.Name])
   const homes = new Map(store.list('slotVolumes').map(({ id, current }) => [id, current.nodeId]))
+  const running = new Set(
+    world.containers.map((task) => slotVolumesId(task.serviceName, task.slot)),
+  )
   await applyEvent(world, ['restart leader'])
   await world.wait(2_000)
   const decisions = (): object[] => [
@@ -213,7 +217,7 @@ export async function assertAtRest(world: World): Promise<void> {
   if (world.disks.contents.keptCount > keptCount) return
   for (const record of store.list('slotVolumes').filter(({ serviceId }) => serviceId !== '')) {
     // A slot that was still waiting for a lease has only now started without its data.
-    if (homes.get(record.id) !== record.current.nodeId) continue
+    if (!running.has(record.id) && homes.get(record.id) !== record.current.nodeId) continue
     const notice = dataNotice(store, record, record.current.nodeId)
     ok(notice === undefined, `data: a notice has come back: ${notice?.message}`)
   }
