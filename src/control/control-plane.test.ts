@@ -320,20 +320,29 @@ for (const [event, happen] of Object.entries({
   })
 }
 
-test('a constraint that was added without replacing any task is enforced immediately', async (t) => {
-  const swarm = new FakeSwarm()
-  await swarm.start(1)
-  const id = swarm.createService(serviceSpec('web', 4))
-  await swarm.settle()
-  swarm.updateService(id, (spec) =>
-    withTemplate(spec, { Placement: { Constraints: ['node.labels.disk!=hdd'] } }),
-  )
-  await swarm.settle()
-  t.is(swarm.running(id).length, 4)
-  swarm.updateNode('n0', (node) => ({ spec: { ...node.spec, Labels: { disk: 'hdd' } } }))
-  await swarm.settle()
-  t.is(swarm.running(id).length, 0)
-})
+for (const isPaused of [false, true]) {
+  const when = isPaused ? 'while a later update is paused' : 'immediately'
+  test(`a constraint that was added without replacing any task is enforced ${when}`, async (t) => {
+    const swarm = new FakeSwarm()
+    await swarm.start(1)
+    const id = swarm.createService(serviceSpec('web', 4))
+    await swarm.settle()
+    swarm.updateService(id, (spec) =>
+      withTemplate(spec, { Placement: { Constraints: ['node.labels.disk!=hdd'] } }),
+    )
+    await swarm.settle()
+    t.is(swarm.running(id).length, 4)
+    if (isPaused) {
+      swarm.behaviours.set('bad', 'reject')
+      swarm.updateService(id, (spec) => withImage(spec, 'bad'))
+      await swarm.settle(1_000)
+      t.is(swarm.service(id).updateStatus?.state, 'paused')
+    }
+    swarm.updateNode('n0', (node) => ({ spec: { ...node.spec, Labels: { disk: 'hdd' } } }))
+    await swarm.settle()
+    t.is(swarm.running(id).length, 0)
+  })
+}
 
 test('a global service has one task on each eligible node', async (t) => {
   const swarm = new FakeSwarm()
@@ -453,22 +462,22 @@ for (const { when, format, labels } of WITHOUT_HANDOVERS) {
   })
 }
 
-test("a new leader does not give a removed service's address to the next task", async (t) => {
+test('a new leader does not reuse the addresses of services that were just removed', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.start(1)
-  const old = swarm.createService(serviceSpec('old', 1))
-  await swarm.settle()
-  swarm.createService(serviceSpec('other', 1))
-  await swarm.settle()
-  const { address } = at(swarm.running(old), 0)
+  const ids: string[] = []
+  for (const name of ['older', 'kept', 'newer']) {
+    ids.push(swarm.createService(serviceSpec(name, 1)))
+    await swarm.settle()
+  }
+  const addresses = ids.map((id) => at(swarm.running(id), 0).address)
+  for (const id of [at(ids, 0), at(ids, 2)]) swarm.write(removeService(swarm.store, id))
+  await swarm.settle(1_000)
   await swarm.depose()
   swarm.control.start()
-  swarm.write(removeService(swarm.store, old))
-  await swarm.settle()
   const next = swarm.createService(serviceSpec('next', 1))
   await swarm.settle()
-  t.regex(address ?? '', /^10\./)
-  t.not(at(swarm.running(next), 0).address, address)
+  t.is(new Set([...addresses, at(swarm.running(next), 0).address]).size, 4)
 })
 
 test('nodes without a subnet still run tasks, without addresses', async (t) => {

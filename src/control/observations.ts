@@ -22,6 +22,9 @@ export const FAILURE_WINDOW_MS = 5 * 60 * 1000
  */
 const FAILURES_KEPT_MAX = 50
 
+/** The addresses after a node's newest task may have belonged to tasks that were just removed. */
+const ADDRESS_GAP = 16
+
 /** The number of recent failures for each `<node>/<service>/<spec version>` that has any. */
 export type FailureCounts = readonly (readonly [key: string, count: number])[]
 
@@ -76,7 +79,7 @@ export class Observations {
   }
 
   /**
-   * Continues each node's rotation of addresses where the previous leader left it. Starting again
+   * Continues each node's rotation of addresses some way after its newest task. Starting again
    * at the lowest would reuse addresses to which a node that is cut off still sends connections.
    */
   #resumeAddresses(store: StoreView): void {
@@ -87,7 +90,7 @@ export class Observations {
       return isChosen ? { nodeId, number, version: meta.createdVersion } : []
     })
     const inOrder = assigned.toSorted((a, b) => a.version - b.version || a.number - b.number)
-    for (const { nodeId, number } of inOrder) this.recordAddress(nodeId, number)
+    for (const { nodeId, number } of inOrder) this.recordAddress(nodeId, number + ADDRESS_GAP)
   }
 
   /** Records one committed change to a task. */

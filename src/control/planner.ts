@@ -327,7 +327,7 @@ export class Planner {
     if (!isDeepStrictEqual(before?.endpoint, after?.endpoint)) this.#markUnallocated()
   }
 
-  /** A waiting task may find its data in a reported volume, or need another site's to be gone. */
+  /** A task may be waiting for its volume to be reported, or for another site's to be removed. */
   #onReport(before: StoredVolume | undefined, after: StoredVolume | undefined): void {
     const volume = after ?? before
     const isSame =

@@ -64,7 +64,9 @@ function isExcluded(plan: Plan, task: Task, node: Node): boolean {
 function isLeftToUpdate(plan: Plan, task: Task, node: Node): boolean {
   const service = plan.get('services', task.serviceId)
   if (service === undefined || isJob(service.spec)) return false
-  if (!meetsConstraintExpressions(task.spec.Placement?.Constraints, node)) return false
+  const earlier = [task.spec, service.previousSpec?.TaskTemplate]
+  if (!earlier.every((spec) => meetsConstraintExpressions(spec?.Placement?.Constraints, node)))
+    return false
   const { state } = service.updateStatus ?? {}
   // An update has no status until it has been planned for the first time.
   return isInProgress(state) || isPaused(state) || service.meta.version > node.meta.version

@@ -40,7 +40,7 @@ export class Destinations {
   readonly #members: readonly Member[]
 
   /** The records must be on one node, and their services must exist. */
-  constructor(plan: Plan, records: readonly SlotVolumes[]) {
+  constructor(plan: Plan, records: readonly SlotVolumes[], purpose: 'copy' | 'move') {
     this.volumes = volumesOf(records)
     this.#plan = plan
     this.#records = records
@@ -50,9 +50,11 @@ export class Destinations {
       if (service === undefined) return []
       const source = sourceOfSlot(plan.store, service, number)
       const { tasks = [], live = [] } = plan.slots.get(serviceId, number) ?? {}
-      // A waiting canary decides where the data goes. It would leave any other node again.
+      // A waiting canary decides where the data moves, because it would leave any other node again.
+      // Copies are for the promoted spec, which is still running.
+      const canary = live.findLast((each) => isUnassigned(each) && isOnTrial(service, each))
       const task =
-        live.findLast((each) => isUnassigned(each) && isOnTrial(service, each)) ??
+        (purpose === 'move' ? canary : undefined) ??
         buildTask(plan, source, { id, number, nodeId: '', desiredState: 'running' })
       const requirements = buildRequirements(task, service, plan.store)
       return { requirements, task: tasks.length > 0 ? task : undefined }

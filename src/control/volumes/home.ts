@@ -81,7 +81,7 @@ export function isHomeReady(plan: Plan, task: Task, { nodeId, obstacle }: Home):
   if (obstacle !== undefined || pairedSlot(plan, task)?.standby.nodeId === nodeId) return false
   if (plan.store.get('nodes', nodeId)?.status.state !== 'ready') return false
   if (task.desiredState === 'ready') return true
-  // With `stop-first`, a full pass may have left it to the next one to stop the previous task.
+  // A pass that ran out of room may not have stopped the previous task yet.
   const service = plan.get('services', task.serviceId)
   const mayOverlap = service !== undefined && updateSettings(service).order === 'start-first'
   return plan.tasksOfNode(nodeId).every((other) => {

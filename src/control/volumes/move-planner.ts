@@ -179,7 +179,7 @@ class MovePass {
 
   #nextMove(group: readonly SlotVolumes[]): VolumeMove {
     const plan = this.#plan
-    const destinations = new Destinations(plan, group)
+    const destinations = new Destinations(plan, group, 'move')
     const { volumes } = destinations
     const { nodeId } = at(group, 0).current
     const isMember = (task: Task): boolean =>

@@ -348,6 +348,18 @@ test('copies resume as soon as a drained node is active again', async (t) => {
   t.deepEqual([f.copies, f.trouble], [['n1'], undefined])
 })
 
+test('copies continue while a canary fits on no node', async (t) => {
+  const f = await Fixture.start([database({ ...HOURLY, 'skein.update.first': 'node.id==n1' })])
+  await f.wait(0)
+  f.swarm.updateService(f.id, (spec) =>
+    withTemplate(spec, { Placement: { Constraints: ['node.id!=n1'] } }),
+  )
+  await f.wait(0)
+  t.regex(f.waiting ?? '', /not promoted/)
+  await f.wait(3_600_000)
+  t.deepEqual([f.nodes, f.disks.requests.length, f.trouble], [['n1'], 2, undefined])
+})
+
 test('a pinned task waits for its node although there is a copy', async (t) => {
   const f = await Fixture.start([database({ ...HOURLY, 'skein.volumes': 'pin' })])
   await f.wait(0)

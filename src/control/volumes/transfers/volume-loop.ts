@@ -181,7 +181,7 @@ export class VolumeLoop implements LoopBody {
     let obstacle: string | undefined
     if (job.phase === 'scheduled') {
       const [destinations, usages] = [
-        new Destinations(plan, job.records),
+        new Destinations(plan, job.records, 'copy'),
         plan.allocations.usages(),
       ]
       job = { ...job, toNodeId: destinations.forCopy(usages) ?? '' }
