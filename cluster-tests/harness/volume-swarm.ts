@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm, type DaemonSettings } from './swarm.ts'
 
-export const SCRIPT = `trap exit TERM; echo start >>/data/log; sleep 1000 & wait`
+export const SCRIPT = `trap exit TERM; echo start >>/data/log; sleep 86400 & wait`
 
 export class VolumeSwarm extends TestSwarm {
   constructor(subnet: number, settings: readonly DaemonSettings[] = [], size = 2) {

@@ -17,14 +17,15 @@ debianTest('containers get GPUs and newly plugged devices with cgroup v2', async
     guest.run(`specs='${specs.path}'; . '/mnt/host${import.meta.dirname}/devices.sh'`),
   )
 
-  // /var/run/cdi is empty after a reboot.
+  // A reboot empties /var/run/cdi, and also removes the GPU's files if the checkout is in /tmp.
   await guest.run(`skein rm --force plain other remapped; skein service rm nvr
     skein run --detach --name late --network none --restart always --gpus all hello:1`)
   await guest.reboot()
   await t.notThrowsAsync(
     guest.run(`has_retried() { api /containers/late/json | jq -e '.RestartCount > 1'; }
       eventually has_retried
-      mkdir /var/run/cdi; cp '${specs.path}/nvidia.yaml' /var/run/cdi
+      mkdir -p '${specs.path}' /var/run/cdi
+      cp '/mnt/host${specs.path}'/* '${specs.path}'; cp '${specs.path}/nvidia.yaml' /var/run/cdi
       eventually skein exec late test -c /dev/nvidia1`),
   )
 })
