@@ -106,7 +106,12 @@ async function failOver(
 
   t.deepEqual(await containersDuring(site, 'db', () => primary.start()), [container])
   await untilPaired(site, 'db')
-  t.true(existsSync(primary.path('volumes', keptVolume(primary), `${old.task}-last`)))
+  const marker = `${old.task}-last`
+  if (!existsSync(primary.path('volumes', keptVolume(primary), marker))) {
+    const found = globSync(site.machines.map((machine) => machine.path('volumes/*', marker)))
+    t.log(primary.daemon.log())
+    t.fail(`${keptVolume(primary)} lacks the last write, which is in: ${found.join(', ')}`)
+  }
   return container
 }
 
