@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { setTimeout } from 'node:timers/promises'
 import { HELP, exitWithUsage, parseCommandLine } from '../../scripts/usage.ts'
-import { FLAKY_PREFIX, findFailures } from './failure-lines.ts'
+import { FLAKY_PREFIX, findFailures, summariseSkips } from './failure-lines.ts'
 import { CI_TESTS, ON_DEMAND_TESTS, type ExtendedTest } from './suites.ts'
 
 const ALL_TESTS: readonly ExtendedTest[] = [...CI_TESTS, ...ON_DEMAND_TESTS]
@@ -22,7 +22,7 @@ The exit status is 0 if all of them passed.
 
 interface Result {
   readonly isPassed: boolean
-  /** Summary lines: the outcome, the failed cases, and the files that passed only on a retry. */
+  /** Summary lines: the outcome, the failed cases, the retried files and the skipped tests. */
   readonly lines: readonly string[]
 }
 
@@ -34,13 +34,11 @@ async function run({ name, minutes, command }: ExtendedTest): Promise<Result> {
   process.stdout.write(`\n== ${name}, about ${minutes} min: ${command}\n`)
   const startedAt = performance.now()
   const child = spawn('sh', ['-c', command], { stdio: ['inherit', 'pipe', 'inherit'] })
-  const failures: string[] = []
-  const flaky: string[] = []
+  const output: string[] = []
   const lines = createInterface({ input: child.stdout })
   lines.on('line', (line) => {
     process.stdout.write(`${line}\n`)
-    failures.push(...findFailures(line))
-    if (line.startsWith(FLAKY_PREFIX)) flaky.push(line)
+    output.push(line)
   })
   const [code, signal] = (await once(child, 'exit')) as [number | null, NodeJS.Signals | null]
   // A process that the test left running could keep the pipe open forever.
@@ -48,7 +46,11 @@ async function run({ name, minutes, command }: ExtendedTest): Promise<Result> {
   child.stdout.destroy()
   const elapsed = ((performance.now() - startedAt) / 60_000).toFixed(1)
   const result = code === 0 ? 'passed' : `FAILED (${signal ?? `exit code ${code}`})`
-  const notes = [...(code === 0 ? [] : failures), ...flaky].map((note) => `  ${note}`)
+  const notes = [
+    ...(code === 0 ? [] : output.flatMap(findFailures)),
+    ...output.filter((line) => line.startsWith(FLAKY_PREFIX)),
+    ...summariseSkips(output),
+  ].map((note) => `  ${note}`)
   return {
     isPassed: code === 0,
     lines: [`${name.padEnd(14)}${result}, ${elapsed} min (expected: ${minutes})`, ...notes],
