@@ -29,6 +29,8 @@ fetch() {
   adopt docker docker dockerd docker-proxy containerd containerd-shim-runc-v2 runc
   adopt cli-plugins docker-buildx docker-compose
   adopt buildah buildah
+  # This machine's crun may be too old for that Buildah.
+  ln docker/runc buildah
   docker/dockerd --version
   buildah/buildah --version
 }

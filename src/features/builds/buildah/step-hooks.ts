@@ -6,10 +6,11 @@
  * Buildah is given placeholders, and the real targets go into the OCI spec that it has written.
  * So do the proxy settings, which must not be recorded in the cache.
  */
-import { readFile, rmdir, unlink, writeFile } from 'node:fs/promises'
+import { chmod, readFile, rmdir, unlink, writeFile } from 'node:fs/promises'
 import { join, posix } from 'node:path'
 import { SwarmError, ignoreErrno } from '../../../base/errors.ts'
-import { findInRoot, ignoreUnresolved } from '../../../host/files/rooted-files.ts'
+import { parsePasswd } from '../../../formats/user-database.ts'
+import { findInRoot, ignoreUnresolved, readTextInRoot } from '../../../host/files/rooted-files.ts'
 import { runTool } from '../../../host/run-command.ts'
 import { findFile } from '../build-context.ts'
 import type { NamedDirectory, PlannedMount } from '../dockerfile/step-files.ts'
@@ -19,6 +20,8 @@ import type { RuntimeCall, RuntimeHooks } from './runtime-hooks.ts'
 const COPY_TIMEOUT_MS = 3_600_000
 /** BuildKit leaves these mount points in the image. */
 const KERNEL_MOUNTS = /^\/(?:dev|proc|sys)(?:\/|$)/
+/** Debian 12's crun sets the sticky bit on the directories that it creates for mounts. */
+const CRUN_DIRECTORY_MODE = 0o1755
 
 interface SpecMount {
   readonly destination: string
@@ -28,7 +31,7 @@ interface SpecMount {
 }
 
 interface Spec {
-  readonly process: { readonly env: string[] }
+  readonly process: { readonly env: string[]; readonly user: { readonly uid: number } }
   readonly root: { readonly path: string }
   readonly mounts: readonly SpecMount[]
 }
@@ -58,13 +61,13 @@ export class StepHooks implements RuntimeHooks {
       if (mount.destination !== '/run/.containerenv') mounts.push(await this.#replace(mount, call))
     }
     mounts.sort((a, b) => withParents(a.destination).length - withParents(b.destination).length)
+    const image = { directory: call.root + spec.root.path }
+    if (await lacksHome(spec, image.directory)) spec.process.env.push('HOME=/')
     spec.process.env.push(...this.#options.proxies)
     await writeFile(join(call.bundle, 'config.json'), JSON.stringify({ ...spec, mounts }))
-    const image = { directory: call.root + spec.root.path }
     const missing: string[] = []
     for (const path of new Set(mounts.flatMap(({ destination }) => withParents(destination)))) {
-      if (!KERNEL_MOUNTS.test(path) && (await findFile(image, path)) === undefined)
-        missing.push(path)
+      if ((await findFile(image, path)) === undefined) missing.push(path)
     }
     this.#mountPoints = missing.toReversed()
   }
@@ -77,6 +80,8 @@ export class StepHooks implements RuntimeHooks {
       )
       if (found?.stats === undefined) continue
       const address = found.directory.at(found.name)
+      if ((found.stats.mode & 0o7777) === CRUN_DIRECTORY_MODE) await chmod(address, 0o755)
+      if (KERNEL_MOUNTS.test(path)) continue
       if (found.stats.isDirectory()) await rmdir(address).catch(ignoreErrno('ENOTEMPTY'))
       else if (found.stats.size === 0) await unlink(address)
     }
@@ -109,6 +114,13 @@ export class StepHooks implements RuntimeHooks {
 
 async function readSpec({ bundle }: RuntimeCall): Promise<Spec> {
   return JSON.parse(await readFile(join(bundle, 'config.json'), 'utf8')) as Spec
+}
+
+/** Unlike runc, Debian 12's crun sets no HOME for a user that the image does not list. */
+async function lacksHome({ process: { env, user } }: Spec, root: string): Promise<boolean> {
+  if (user.uid === 0 || env.some((entry) => entry.startsWith('HOME='))) return false
+  const users = parsePasswd(await readTextInRoot(root, '/etc/passwd'))
+  return users.every(({ uid }) => uid !== user.uid)
 }
 
 /** Returns `/a` and `/a/b` for `/a/b`. */
