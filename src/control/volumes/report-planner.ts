@@ -48,10 +48,10 @@ export class ReportPlanner {
   onChanges(changes: readonly Change[]): void {
     const store = this.#store
     if (!features(store).volumeIdentities) return
+    this.#markEndedPairs(changes)
     for (const { table, id, before, after } of changes) {
       if (table === 'volumes') this.#marked.add((after ?? before)?.name ?? '')
       if (table === 'slotVolumes') this.mark(after?.current.volumes ?? [])
-      if (table === 'tasks') this.#onTask(before, after)
       if (table !== 'nodes' || !isGone(store, id)) continue
       this.mark(store.find('volumes', 'nodeId', id).map(({ name }) => name))
       for (const { current } of store.find('slotVolumes', 'nodeId', id)) this.mark(current.volumes)
@@ -59,10 +59,12 @@ export class ReportPlanner {
   }
 
   /** A record does not follow its volumes to another node until its slot's pair has ended. */
-  #onTask(before: Task | undefined, after: Task | undefined): void {
-    if (!isActiveStandby(before) || isActiveStandby(after)) return
-    const record = this.#store.get('slotVolumes', slotVolumesId(before.serviceName, before.slot))
-    this.mark(record?.current.volumes ?? [])
+  #markEndedPairs(changes: readonly Change[]): void {
+    for (const { table, before, after } of changes) {
+      if (table !== 'tasks' || !isActiveStandby(before) || isActiveStandby(after)) continue
+      const record = this.#store.get('slotVolumes', slotVolumesId(before.serviceName, before.slot))
+      this.mark(record?.current.volumes ?? [])
+    }
   }
 
   /** Returns the names that it has examined. */
