@@ -7,7 +7,7 @@ import { LEFT_MESSAGE, type Node } from '../../store/tables/nodes.ts'
 import type { Mesh } from '../../mesh/interfaces.ts'
 import { parseRequester } from '../../store/audit/audit-event.ts'
 import type { Requester } from '../../identity/requester.ts'
-import { isOutOfSequence } from '../../store/transactions/contended-proposal.ts'
+import { isOutOfSequence, proposeContended } from '../../store/transactions/contended-proposal.ts'
 import { waitForDemotion } from '../../store/demotion.ts'
 import { onBehalfOf, type Action, type Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -118,13 +118,15 @@ export async function handleLeaveRequest(
   nodeId: string,
   requester: Requester | undefined,
 ): Promise<void> {
-  const node = member.store.get('nodes', nodeId)
-  if (node === undefined) return
-  const { meta, ...draft } = node
   const status = { state: 'down', message: LEFT_MESSAGE } as const
-  await onBehalfOf(member.proposer, parseRequester(requester), nodeId).propose([
-    { type: 'update', table: 'nodes', object: { ...draft, status }, version: meta.version },
-  ])
+  const derive = (): Action[] => {
+    const node = member.store.get('nodes', nodeId)
+    if (node === undefined) return []
+    const { meta, ...draft } = node
+    return [{ type: 'update', table: 'nodes', object: { ...draft, status }, version: meta.version }]
+  }
+  if (derive().length === 0) return
+  await proposeContended(onBehalfOf(member.proposer, parseRequester(requester), nodeId), derive)
 }
 
 /** Returns the addresses of all managers, as `info` shows them. */
