@@ -92,6 +92,7 @@ async function failOver(
 
   client.longestGapMs = 0
   await primary.cutPower()
+  const rowsAtCut = client.acknowledged.length
   const container = await untilTakenOver(site, 'db', standby)
   await client.untilMoreRows()
   const [copied = new Set<number>(), stored] = [copiedRows(), await storedRows(site)]
@@ -104,6 +105,13 @@ async function failOver(
     return Number(await site.get(FLOATING_ADDRESS, 80, '/cgi-bin/last')) >= newest
   })
 
+  // The branch that clients have used more continues, so the new one must be clearly ahead.
+  const rowsLeftBehind = rowsAtCut - copied.size
+  await until(
+    'the new branch to have more rows than the old one',
+    () => Promise.resolve(client.acknowledged.length - rowsAtCut > 2 * rowsLeftBehind),
+    postgres.TIMEOUT_MS,
+  )
   t.deepEqual(await containersDuring(site, 'db', () => primary.start()), [container])
   await untilPaired(site, 'db')
   const marker = `${old.task}-last`
