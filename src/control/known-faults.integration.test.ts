@@ -3,6 +3,8 @@ import test from 'ava'
 import { runScenario, type Scenario } from './testing/world/scenario.ts'
 
 const PER_SITE = 'skein.replicas-per-site=1'
+const CANARIES_AT_A = 'skein.update.first=node.labels.skein.site==a'
+const NO_DOWNLOAD = 'skein.download-first=off'
 
 /** The titles describe the correct behaviour, and the patterns match today's failures. */
 const KNOWN_FAULTS: Readonly<Record<string, readonly [RegExp, Scenario]>> = {
@@ -18,6 +20,58 @@ const KNOWN_FAULTS: Readonly<Record<string, readonly [RegExp, Scenario]>> = {
         ['drain', 'n1'],
         ['wait', 1_000],
         ['activate', 'n1'],
+      ],
+    },
+  ],
+  'an update keeps to its parallelism when a change of placement replaces it': [
+    /in spite of the parallelism/,
+    {
+      sites: 'aabb',
+      events: [
+        ['deploy', { name: 'web', replicas: 3 }],
+        ['wait', 5_000],
+        ['update', 'web'],
+        ['spread', 'web'],
+      ],
+    },
+  ],
+  'an update of canaries waits for the replica that it was replacing on a lost node': [
+    /in spite of the parallelism/,
+    {
+      sites: 'aaa',
+      events: [
+        ['pause', 'n0'],
+        ['deploy', { name: 'app', replicas: 4, labels: [CANARIES_AT_A, NO_DOWNLOAD] }],
+        ['wait', 600],
+        ['cut off', 'n3'],
+        ['update', 'app'],
+        ['wait', 70_000],
+      ],
+    },
+  ],
+  'a task on an excluded node stops when its service no longer has replicas per site': [
+    /the idle planner has missed work/,
+    {
+      sites: 'aaabb',
+      events: [
+        ['deploy', { name: 'app', labels: [PER_SITE], avoids: 'n1' }],
+        ['deploy', { name: 'app', order: 'start-first', avoids: 'n2' }],
+        ['update', 'app'],
+      ],
+    },
+  ],
+  'a move whose source has lost its disk ends, so that an operator can choose the data': [
+    /stays down .* no such volume/,
+    {
+      sites: 'aabb',
+      latencyMs: 35,
+      events: [
+        ['pause', 'n0'],
+        ['deploy', { name: 'db', labels: ['skein.volumes=move'], volume: 'd' }],
+        ['wait', 600],
+        ['exclude', 'n1'],
+        ['replace disk', 'n1'],
+        ['wait', 70_000],
       ],
     },
   ],

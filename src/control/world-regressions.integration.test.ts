@@ -40,6 +40,26 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
     latencyMs: 7,
     events: [web({ volume: PER_SLOT }), ['reject plan'], ['update', 'web']],
   },
+  'an update begins just before the former primary wins a contest': {
+    sites: 'aabb',
+    events: [
+      withData('db', ['skein.standby=5s', PER_SITE]),
+      wait(600),
+      ['split pair'],
+      ['update', 'db'],
+    ],
+  },
+  'a broken node leaves while it holds the lease of a task that shares its volume': {
+    sites: 'aabb',
+    events: [
+      withData('db', [PER_SITE, 'skein.partition=single:15s']),
+      withData('app', [PER_SITE]),
+      wait(12_000),
+      ['break', 'n1'],
+      ['leave', 'n1'],
+      wait(300),
+    ],
+  },
   'a task is evicted in a pass that is too small to record its volume': {
     latencyMs: 35,
     events: [

@@ -11,7 +11,7 @@ import { isPinned } from '../../../store/specs/service-labels.ts'
 import { isPerSite } from '../../../store/specs/site-replicas.ts'
 import type { Service } from '../../../store/tables/services.ts'
 import { slotVolumesId } from '../../../store/tables/slot-volumes.ts'
-import type { Task } from '../../../store/tables/tasks.ts'
+import { slotKey, type Task } from '../../../store/tables/tasks.ts'
 import { isUsable } from '../../orchestrator/slots.ts'
 import { isPlaced, isStandby, shouldRun } from '../../task-state.ts'
 import { claimsOf } from '../../volumes/claims.ts'
@@ -175,6 +175,8 @@ export class DataOracle {
     this.#assignedNodes.set(key, task.nodeId)
     // A job follows the takeovers of the service whose volume it shares.
     if (!hasMoved || (task.jobIteration !== undefined && this.#isPaired(task.nodeId, name))) return
+    // A pair decides by itself which branch continues, and the leader only follows.
+    if (this.#world.node(task.nodeId).sides.get(slotKey(task))?.rule.isPrimary) return
     const writer = this.#writers.get(key)
     if (writer === undefined || writer.nodeId === task.nodeId || !this.#lacks(task, writer)) return
     this.#noteEvictions()

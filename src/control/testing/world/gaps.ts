@@ -103,7 +103,7 @@ const EXCUSES: Record<string, Excuse> = {
     const history = swarm.tasks(service.id).filter((task) => task.slot === slot)
     return (
       tasks.some(({ spec }) => swarm.behaviours.has(spec.ContainerSpec.Image)) ||
-      history.some(({ nodeId }) => nodes.get(nodeId)?.defect !== undefined)
+      history.some(({ nodeId }) => swarm.store.get('nodes', nodeId) && nodes.get(nodeId)?.defect)
     )
   },
   /** The takeover rule waits for minutes unless a ready standby finds its partner off. */
