@@ -3,6 +3,7 @@ import test from 'ava'
 import { wallTimeText } from '../../base/clock.ts'
 import { defined } from '../../base/assert.ts'
 import { silentLogger } from '../../base/log.ts'
+import { LEFT_MESSAGE } from '../../store/tables/nodes.ts'
 import { limitationWarnings } from '../../control/commands/limitations.ts'
 import { imageCopyLoop } from '../../control/image-copies/copy-loop.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
@@ -324,6 +325,15 @@ test('a nearly full disk remains the same problem when it stops its node', async
   await swarm.settle(60_000)
   t.is(kinds(), 'node-down,disk-nearly-full')
   t.regex(problems()[0]?.Advice ?? '', /^free disk space on the node; /)
+})
+
+test('a node that has left is advised to join again, because it is still running', async (t) => {
+  const { swarm, problems } = await start(2)
+  swarm.updateNode('n1', () => ({ status: { state: 'down', message: LEFT_MESSAGE } }))
+  t.is(
+    problems()[0]?.Advice,
+    'to use the machine again, join it as a new node; to remove this entry: skein node rm --force host-n1',
+  )
 })
 
 test("invalid identities come from a node's report, and from this node's own state", async (t) => {

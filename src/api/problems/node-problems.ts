@@ -1,5 +1,6 @@
 /** Finds the problems of nodes, of their disks, and of the managers' quorum. */
 import { byName } from '../../base/wording.ts'
+import { LEFT_MESSAGE } from '../../store/tables/nodes.ts'
 import type { LocalFacts, NodeFacts } from './facts.ts'
 import { isWaitingToJoin, since, type Problem } from './problem.ts'
 
@@ -169,9 +170,10 @@ function stateProblem(
   const name = hasNamesake === true ? ID : Hostname
   const { State, Message = '', Refuses } = Status
   if (State !== 'ready') {
-    const remedy = FULL_DISK.test(Message) ? 'free disk space on the node' : 'start the node'
+    const remedy = remedyFor(Message)
     const demote = Spec.Role === 'manager' ? `skein node demote ${name}, then ` : ''
-    const removal = `if it is gone for good: ${demote}skein node rm --force ${name}`
+    const condition = Message === LEFT_MESSAGE ? 'to remove this entry' : 'if it is gone for good'
+    const removal = `${condition}: ${demote}skein node rm --force ${name}`
     // Removing a node requires a quorum.
     const Advice = hasQuorum ? `${remedy}; ${removal}` : remedy
     return { Kind: 'node-down', State, Reason: Message, Advice }
@@ -188,6 +190,11 @@ function stateProblem(
   const Reason =
     Spec.Availability === 'drain' ? drained : 'the node is paused, so it accepts no new tasks'
   return { Kind: 'node-unavailable', State: Spec.Availability, Reason, Advice, Intended: true }
+}
+
+function remedyFor(message: string): string {
+  if (message === LEFT_MESSAGE) return 'to use the machine again, join it as a new node'
+  return FULL_DISK.test(message) ? 'free disk space on the node' : 'start the node'
 }
 
 function unlockProblems(

@@ -96,7 +96,7 @@ function serviceNotes(situation: Situation, changes: readonly Change[]): string[
     rerunsJob && 'runs the job again from the start',
     !rerunsJob && replaced > 0 && `replaces ${pluralise(replaced, 'running task')}`,
     changes.some(({ type }) => type === 'unpin') &&
-      'the tasks start on empty volumes, and the old data stays where it is',
+      'the tasks start on an older copy or on empty volumes, and the newest data stays where it is',
   ].filter((note) => note !== false)
 }
 
