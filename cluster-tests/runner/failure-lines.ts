@@ -5,7 +5,7 @@ import { stripVTControlCharacters } from 'node:util'
 const FAILURE = /^[✘✖×] /
 
 /** A line of the list of missing prerequisites that ends a run of ava. */
-const SKIP_COUNT = /^ +(\d+) need ([^\s:]+):/
+const SKIP_COUNT = /^ +(\d+) need ([^:]+):/
 
 /** Prefix of the output line for a file that failed at first but passed when retried alone. */
 export const FLAKY_PREFIX = 'flaky:'
