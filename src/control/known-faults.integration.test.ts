@@ -75,6 +75,69 @@ const KNOWN_FAULTS: Readonly<Record<string, readonly [RegExp, Scenario]>> = {
       ],
     },
   ],
+  'the writes that lose a contest are reported before a drain moves the data away': [
+    /was moved from n1 to n0 needlessly/,
+    {
+      sites: 'aabb',
+      seed: 76_100,
+      lagMs: 4_000,
+      healing: [2, 40_000],
+      events: [
+        ['pause', 'n0'],
+        [
+          'deploy',
+          {
+            name: 'db',
+            order: 'start-first',
+            labels: [
+              CANARIES_AT_A,
+              PER_SITE,
+              'skein.volumes.max-copy-age=1m',
+              'skein.rebalance=on',
+            ],
+          },
+        ],
+        [
+          'deploy',
+          {
+            name: 'web',
+            labels: ['skein.standby=5s', 'skein.volumes.max-copy-age=1m', 'skein.rebalance=on'],
+            volume: 'b',
+          },
+        ],
+        [
+          'deploy',
+          {
+            name: 'app',
+            labels: [
+              PER_SITE,
+              'skein.volumes=move',
+              'skein.partition=single:5s',
+              'skein.update.first=node.id==n1',
+              'skein.standby=5s',
+              'skein.volumes.copy=*/20 * * * * *',
+              'skein.schedule.after=db',
+            ],
+            volume: 'a',
+          },
+        ],
+        ['cut off', 20, 6],
+        ['wait', 600],
+        ['split', 14, 6],
+        ['stop restarting', 15, 0],
+        ['kill', 7, 12],
+        ['reserve', 13, 16],
+        ['wait', 20_000],
+        ['heal'],
+        ['split pair', 2],
+        ['drain', 5, 5],
+        ['swap power', 12],
+        ['wait', 20_000],
+        ['swap power', 16],
+        ['wait', 70_000],
+      ],
+    },
+  ],
   'a service that is rolled back from replicas per site returns to the volume that it shared': [
     /is split, and nothing says so/,
     {
