@@ -93,9 +93,13 @@ debianTest('containers of 0.3.0 get their own signal, even if the daemon is stop
     ${START_CONTAINERS}
     is "$(systemctl is-active skein-tasks)" inactive
     systemctl restart skein
-    for scope in /sys/fs/cgroup/skein.slice/*.scope; do
-      is "$(systemctl show --value --property Before "\${scope##*/}")" '*skein-tasks.service*'
-    done
+    are_ordered() {
+      for scope in /sys/fs/cgroup/skein.slice/*.scope; do
+        is "$(systemctl show --value --property Before "\${scope##*/}")" '*skein-tasks.service*' || return
+      done
+    }
+    # The old keeper's scope disappears when the daemon replaces that keeper.
+    eventually are_ordered
     systemctl stop skein
     is "$(cat /srv/notes/* | xargs)" 'start start start'`)
 
