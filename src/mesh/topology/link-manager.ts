@@ -160,7 +160,9 @@ export class LinkManager {
     let noTunnelUntilMs = Number.NEGATIVE_INFINITY
     // If every worker searched for a route to each dead node, the hubs would do little else.
     const mayTunnel = (): boolean =>
-      (peer.isPermanent || peer.isAnnounced) && clock.monotonicMs() >= noTunnelUntilMs
+      (peer.isPermanent || peer.isAnnounced) &&
+      clock.monotonicMs() >= noTunnelUntilMs &&
+      !this.#isOutOfReach(peer.member)
     const components: LinkComponents = {
       clock,
       random,
@@ -196,6 +198,15 @@ export class LinkManager {
     const link = new Link(peer.member, this.#self, components, { timers, events, waitMs })
     this.#links.add(link)
     return link
+  }
+
+  /**
+   * Whether the announcements rule out a route. In a sparse mesh, a node that can reach a manager
+   * has a link to it and announces that link, even if it is relayed.
+   */
+  #isOutOfReach({ role, nodeId }: Member): boolean {
+    if (role !== 'manager' || !this.#topology.isSparse) return false
+    return !this.#tunnels.links.isAnnounced(nodeId)
   }
 
   #onLinkChanged(): void {

@@ -20,6 +20,11 @@ const START_WAIT_PER_WORKER_MS = 20
 export const ANSWER_WAIT_MS = 500
 /** A node that answers gets this long for its handshakes, of which it may have hundreds to do. */
 const BUSY_WAIT_MS = 15_000
+/**
+ * It gets longer in a large swarm, because a small board that is also a hub accepts only three or
+ * four links a second. Workers that gave up on it would overload one substitute after another.
+ */
+const BUSY_WAIT_PER_WORKER_MS = 500
 /** A manager that answers gets this long after a worker's start, because it may be starting too. */
 const START_WAIT_MS = 60_000
 
@@ -99,7 +104,8 @@ export class Substitutes {
     if (this.#favourites?.nodeIds.includes(nodeId) !== true) return false
     const hasAnswered = this.#isAlive(nodeId, peers) || peers.get(nodeId)?.link?.dialler.hasAnswered
     const waitedMs = this.#clock.monotonicMs() - this.#favourites.sinceMs
-    return waitedMs < (hasAnswered === true ? BUSY_WAIT_MS : ANSWER_WAIT_MS)
+    const busyWaitMs = Math.max(BUSY_WAIT_MS, BUSY_WAIT_PER_WORKER_MS * peers.size)
+    return waitedMs < (hasAnswered === true ? busyWaitMs : ANSWER_WAIT_MS)
   }
 }
 

@@ -389,6 +389,32 @@ test('workers that lose all managers dial the same two substitutes and nobody el
   )
 })
 
+test('workers wait longer for busy substitutes in a larger swarm', async (t) => {
+  const swarm = await Swarm.formed(44)
+  swarm.block((a, b) => a < 3 !== b < 3)
+  for (const { process } of swarm.nodes.slice(3, 5)) process.spend(20_000)
+  await swarm.simulation.runFor(19_500)
+  t.deepEqual(swarm.linksOf(30), [29, 31])
+  await swarm.untilAllReach(swarm.all.slice(3), 30_000)
+})
+
+test('workers do not keep asking the substitutes for a route to managers that nobody reaches', async (t) => {
+  const swarm = await Swarm.formed(16)
+  swarm.block((a, b) => a < 3 !== b < 3)
+  await swarm.simulation.runFor(30_000)
+  const { process } = at(swarm.nodes, 3)
+  const before = process.cpuMs
+  await swarm.simulation.runFor(30_000)
+  // Every message costs simulated CPU time, and an idle link sends only an occasional ping.
+  const messages = (process.cpuMs - before) / process.costs.messageMs
+  t.true(messages < 10 * swarm.nodes.length, `about ${Math.round(messages)} messages`)
+
+  // Only node 8 gets its paths back, and node 12 has no link to it.
+  swarm.block((a, b) => a < 3 !== b < 3 && a !== 8 && b !== 8)
+  await swarm.untilAllReach([0, 12], 30_000)
+  t.is(await swarm.echo(12, 0), 'hello')
+})
+
 test('workers that start while the managers are busy wait for them instead of dialling each other', async (t) => {
   const swarm = new Swarm(3)
   while (swarm.nodes.length < 20) await swarm.add()

@@ -173,6 +173,13 @@ export class LinkStates {
     return this.#announcements.get(neighbour)?.relayed ?? NONE_RELAYED
   }
 
+  /** Whether any neighbour has announced a link to `target`, direct or relayed. */
+  isAnnounced(target: string): boolean {
+    return this.#announcements
+      .entries()
+      .some(([neighbour, { relayed }]) => this.claims(neighbour, target) || relayed.has(target))
+  }
+
   /** Returns how many direct links `neighbour` has announced, out of `possible`. */
   linkCountOf(neighbour: string, possible: number): number {
     const { kind = 'only', ids } = this.#announcements.get(neighbour) ?? {}
