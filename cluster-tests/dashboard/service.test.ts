@@ -343,6 +343,17 @@ browserTest.serial('logs stay text, and pause when the user scrolls up', async (
   t.deepEqual(await tab.findings(), [])
   await button('Follow').click()
   await untilText(`tick ${paused.length + 1}`)
+  // These events scroll nothing, like real ones whose scrolling a new line cancels.
+  const log = tab.page.getByRole('log')
+  for (const [type, event] of Object.entries({
+    keydown: { key: 'Home' },
+    wheel: { deltaY: -50 },
+  })) {
+    await log.dispatchEvent(type, event)
+    await untilText('Paused')
+    await button('Follow').click()
+    await button('Pause').waitFor()
+  }
 })
 
 browserTest.serial(

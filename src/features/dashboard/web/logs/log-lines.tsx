@@ -5,6 +5,7 @@ import { visibleText, type LogLine } from './log-buffer.ts'
 
 /** A position this close to the end counts as the end. */
 const END_PIXELS = 8
+const UP_KEYS: ReadonlySet<string> = new Set(['ArrowUp', 'PageUp', 'Home'])
 
 interface LogLinesProps {
   readonly lines: readonly LogLine[]
@@ -30,6 +31,10 @@ export function LogLines(props: LogLinesProps): JSX.Element {
     if (!isAtEnd && scrollTop < lastTop.current) onPause(true)
     lastTop.current = scrollTop
   }
+  // The browser starts to scroll a frame later, and a line that arrived first would cancel that.
+  const pauseBeforeScrollingUp = (): void => {
+    if (lastTop.current > 0) onPause(true)
+  }
   const rows = useMemo(
     () => lines.map((line) => <Line key={line.id} line={line} showsOrigin={showsOrigin} />),
     [lines],
@@ -46,6 +51,8 @@ export function LogLines(props: LogLinesProps): JSX.Element {
       tabIndex={0}
       style={{ '--origin-width': `${originColumns + 0.5}ch` }}
       onScroll={(event) => onScroll(event.currentTarget)}
+      onKeyDown={({ key }) => UP_KEYS.has(key) && pauseBeforeScrollingUp()}
+      onWheel={({ deltaY, ctrlKey }) => deltaY < 0 && !ctrlKey && pauseBeforeScrollingUp()}
     >
       {lines.length === 0 ? <p class="empty muted">{children}</p> : rows}
     </div>
