@@ -24,7 +24,8 @@ const BUSY_WAIT_MS = 15_000
  * It gets longer in a large swarm, because a small board that is also a hub accepts only three or
  * four links a second. Workers that gave up on it would overload one substitute after another.
  */
-const BUSY_WAIT_PER_WORKER_MS = 500
+const BUSY_WAIT_PER_MEMBER_MS = 500
+const BUSY_WAIT_MAX_MS = 150_000
 /** A manager that answers gets this long after a worker's start, because it may be starting too. */
 const START_WAIT_MS = 60_000
 
@@ -48,6 +49,9 @@ export class Substitutes {
   #dueMs: number | undefined
   /** Undefined while a manager is connected. */
   #favourites: { readonly nodeIds: readonly string[]; readonly sinceMs: number } | undefined
+  #reachableCount = 0
+  /** Until then, the favourites count as still connecting to the other workers. */
+  #progressEndMs = 0
 
   constructor(clock: Clock, self: string) {
     this.#clock = clock
@@ -79,7 +83,9 @@ export class Substitutes {
     else if (this.#favourites === undefined && this.waitMs === 0) {
       const alive = this.#hasHadManager ? ranking.filter((id) => this.#isAlive(id, peers)) : ranking
       this.#favourites = { nodeIds: alive.slice(0, HUBS_MIN), sinceMs: nowMs }
+      this.#progressEndMs = nowMs + BUSY_WAIT_MS
     }
+    if (nowMs < this.#progressEndMs) this.#trackProgress(peers, nowMs)
   }
 
   /** Returns the node IDs of the substitutes, which may include this node. */
@@ -93,7 +99,16 @@ export class Substitutes {
 
   /** Whether a favourite is likely to announce the other workers soon. */
   isSettling(peers: Surroundings['peers']): boolean {
-    return this.#favourites?.nodeIds.some((nodeId) => this.#isExpected(nodeId, peers)) === true
+    const isProgressing = this.#clock.monotonicMs() < this.#progressEndMs
+    const isBusy = (nodeId: string): boolean =>
+      this.#isExpected(nodeId, peers) && (isProgressing || !this.#isAlive(nodeId, peers))
+    return this.#favourites?.nodeIds.some(isBusy) === true
+  }
+
+  #trackProgress(peers: Surroundings['peers'], nowMs: number): void {
+    const count = [...peers.values()].filter(({ isReachable }) => isReachable).length
+    if (count > this.#reachableCount) this.#progressEndMs = nowMs + BUSY_WAIT_MS
+    this.#reachableCount = count
   }
 
   #isAlive(nodeId: string, peers: Surroundings['peers']): boolean {
@@ -104,7 +119,8 @@ export class Substitutes {
     if (this.#favourites?.nodeIds.includes(nodeId) !== true) return false
     const hasAnswered = this.#isAlive(nodeId, peers) || peers.get(nodeId)?.link?.dialler.hasAnswered
     const waitedMs = this.#clock.monotonicMs() - this.#favourites.sinceMs
-    const busyWaitMs = Math.max(BUSY_WAIT_MS, BUSY_WAIT_PER_WORKER_MS * peers.size)
+    const scaledMs = Math.min(BUSY_WAIT_MAX_MS, BUSY_WAIT_PER_MEMBER_MS * peers.size)
+    const busyWaitMs = Math.max(BUSY_WAIT_MS, scaledMs)
     return waitedMs < (hasAnswered === true ? busyWaitMs : ANSWER_WAIT_MS)
   }
 }
