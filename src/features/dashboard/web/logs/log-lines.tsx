@@ -5,7 +5,13 @@ import { visibleText, type LogLine } from './log-buffer.ts'
 
 /** A position this close to the end counts as the end. */
 const END_PIXELS = 8
-const UP_KEYS: ReadonlySet<string> = new Set(['ArrowUp', 'PageUp', 'Home'])
+
+const isUpKey = ({ key, shiftKey }: KeyboardEvent): boolean =>
+  ['ArrowUp', 'PageUp', 'Home'].includes(key) || (key === ' ' && shiftKey)
+
+/** With Ctrl the wheel zooms, and with Shift it scrolls sideways. */
+const isUpWheel = ({ deltaX, deltaY, ctrlKey, shiftKey }: WheelEvent): boolean =>
+  -deltaY > Math.abs(deltaX) && !ctrlKey && !shiftKey
 
 interface LogLinesProps {
   readonly lines: readonly LogLine[]
@@ -51,8 +57,8 @@ export function LogLines(props: LogLinesProps): JSX.Element {
       tabIndex={0}
       style={{ '--origin-width': `${originColumns + 0.5}ch` }}
       onScroll={(event) => onScroll(event.currentTarget)}
-      onKeyDown={({ key }) => UP_KEYS.has(key) && pauseBeforeScrollingUp()}
-      onWheel={({ deltaY, ctrlKey }) => deltaY < 0 && !ctrlKey && pauseBeforeScrollingUp()}
+      onKeyDown={(event) => isUpKey(event) && pauseBeforeScrollingUp()}
+      onWheel={(event) => isUpWheel(event) && pauseBeforeScrollingUp()}
     >
       {lines.length === 0 ? <p class="empty muted">{children}</p> : rows}
     </div>
