@@ -398,6 +398,21 @@ test('workers wait longer for busy substitutes in a larger swarm', async (t) => 
   await swarm.untilAllReach(swarm.all.slice(3), 30_000)
 })
 
+test('a site whose substitutes are idle looks for a way out as soon as in a small swarm', async (t) => {
+  const swarm = await Swarm.formed(50)
+  const site = [3, 4, 5]
+  // The only way out is through node 7, which cannot dial the site.
+  const { describe } = swarm
+  swarm.describe = (index) => ({
+    ...describe(index),
+    ...(site.includes(index) && { addresses: [] }),
+  })
+  swarm.publish([at(swarm.nodes, 7)])
+  swarm.block((a, b) => site.includes(a) !== site.includes(b) && a !== 7 && b !== 7)
+  await swarm.simulation.runFor(5_000)
+  await t.notThrowsAsync(swarm.untilAllReach([0, ...site], 18_000))
+})
+
 test('workers do not keep asking the substitutes for a route to managers that nobody reaches', async (t) => {
   const swarm = await Swarm.formed(16)
   swarm.block((a, b) => a < 3 !== b < 3)
