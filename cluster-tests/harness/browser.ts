@@ -3,10 +3,10 @@ import { execFileSync, spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import axe from 'axe-core'
 import { chromium, type Browser, type BrowserContextOptions, type Page } from 'playwright-core'
-import { SKEIN, type Daemon } from '../../scripts/daemon-process.ts'
+import { SKEIN, SLOWDOWN_FACTOR, type Daemon } from '../../scripts/daemon-process.ts'
 
 /** Only a failing test waits this long. */
-const TIMEOUT_MS = 90_000
+const TIMEOUT_MS = 90_000 * SLOWDOWN_FACTOR
 
 export const DESKTOP = { viewport: { width: 1360, height: 850 } } as const
 export const PHONE = {
