@@ -100,6 +100,9 @@ step('three commands take bare machines to a running service', async (t) => {
     t.regex(await fleet.laptop.run('curl', '-sS', `http://${address}:8080/`), /^replica /)
   }
   t.regex(await skein('info'), KIND === 'guest' ? /Balancer: ipvs/ : /Balancer: (ipvs|nftables)/)
+  // An emulated worker can fall silent while it fetches a release, and the later steps need it to
+  // go first, which it does not once it is marked as down.
+  if (KIND === 'guest') await skein('swarm update --dispatcher-heartbeat 60s')
   // The later steps sign their releases.
   await skein('trust init')
 })
