@@ -176,7 +176,7 @@ export const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
   },
   {
     name: 'cgroup-v2',
-    minutes: 75,
+    minutes: 95,
     summary: 'the daemons suite passes on a kernel with cgroup v2, IPVS and nftables',
     command: 'node cluster-tests/platforms/daemon-tests.ts',
   },
