@@ -398,10 +398,10 @@ test('workers wait longer for busy substitutes in a larger swarm', async (t) => 
   await swarm.untilAllReach(swarm.all.slice(3), 30_000)
 })
 
-test('a site whose substitutes are idle looks for a way out as soon as in a small swarm', async (t) => {
+test('a site whose substitutes are idle searches for a route as soon as in a small swarm', async (t) => {
   const swarm = await Swarm.formed(50)
   const site = [3, 4, 5]
-  // The only way out is through node 7, which cannot dial the site.
+  // The only route is through node 7, which cannot dial the site.
   const { describe } = swarm
   swarm.describe = (index) => ({
     ...describe(index),
@@ -413,7 +413,7 @@ test('a site whose substitutes are idle looks for a way out as soon as in a smal
   await t.notThrowsAsync(swarm.untilAllReach([0, ...site], 18_000))
 })
 
-test('workers do not keep asking the substitutes for a route to managers that nobody reaches', async (t) => {
+test('workers do not keep asking the substitutes for a route to unreachable managers', async (t) => {
   const swarm = await Swarm.formed(16)
   swarm.block((a, b) => a < 3 !== b < 3)
   await swarm.simulation.runFor(30_000)
