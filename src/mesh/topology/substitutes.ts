@@ -79,6 +79,10 @@ export class Substitutes {
       const startWaitMs = isStarting ? START_WAIT_PER_WORKER_MS * ranking.length : 0
       this.#dueMs = nowMs + Math.max(MANAGER_WAIT_MS, startWaitMs)
     }
+    this.#updateFavourites({ peers, ranking, linkedManagers }, nowMs)
+  }
+
+  #updateFavourites({ peers, ranking, linkedManagers }: Surroundings, nowMs: number): void {
     if (linkedManagers > 0) this.#favourites = undefined
     else if (this.#favourites === undefined && this.waitMs === 0) {
       const alive = this.#hasHadManager ? ranking.filter((id) => this.#isAlive(id, peers)) : ranking
