@@ -7,6 +7,14 @@ import { join } from 'node:path'
 const BALLAST_CHUNK_BYTES = 64 * 1024
 const SMALLEST_CHUNK_BYTES = 256
 
+/**
+ * Waits up to 30 s for the disk to be free, because a `sync` can outlast the daemon or container
+ * that it ran for. The last attempt reports the error.
+ */
+const UNMOUNT_SCRIPT = `
+  for _ in $(seq 300); do umount "$1" 2> /dev/null && exit; sleep 0.1; done
+  umount "$1"`
+
 /** Mounted from construction to disposal. */
 export class SmallDisk implements Disposable {
   /** The mount point. */
@@ -29,7 +37,7 @@ export class SmallDisk implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    execFileSync('umount', [this.path])
+    execFileSync('sh', ['-c', UNMOUNT_SCRIPT, 'sh', this.path])
     rmdirSync(this.path)
   }
 }
