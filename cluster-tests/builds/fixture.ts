@@ -90,7 +90,7 @@ export function runIn(daemon: Daemon, image: string, script: string): Promise<st
   return dockerOk(daemon, 'run', '--rm', '--network', 'none', image, '/bin/sh', '-c', script)
 }
 
-/** Returns the IDs of the processes whose command line contains `text`. */
+/** Returns the command line of each process that has `text` in its arguments. */
 export function processesWith(text: string): string[] {
   const commandLine = (pid: string): string => {
     try {
@@ -100,8 +100,12 @@ export function processesWith(text: string): string[] {
       return ''
     }
   }
-  return readdirSync('/proc').filter((pid) => /^\d+$/.test(pid) && commandLine(pid).includes(text))
+  const pids = readdirSync('/proc').filter((name) => /^\d+$/.test(name))
+  return pids.map(commandLine).filter((line) => line.includes(text))
 }
+
+/** The daemon saves the build cache in the background, so this command can outlast a build. */
+export const CACHE_SYNC = 'sync --file-system'
 
 /** Lists the temporary files, working containers, mounts, cgroups and processes of builds. */
 export function leftovers({ dataDirectory }: Daemon): string[] {
@@ -119,6 +123,6 @@ export function leftovers({ dataDirectory }: Daemon): string[] {
       .split('\n')
       .filter((line) => line.includes(directory)),
     ...cgroups.filter((path) => existsSync(path)),
-    ...processesWith(directory),
+    ...processesWith(directory).filter((line) => !line.includes(CACHE_SYNC)),
   ]
 }

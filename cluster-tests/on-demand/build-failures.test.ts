@@ -11,6 +11,7 @@ import { findTool } from '../../src/host/find-tool.ts'
 import { SmallDisk } from '../harness/small-disk.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 import {
+  CACHE_SYNC,
   CLASSIC,
   docker,
   dockerOk,
@@ -87,7 +88,9 @@ test('a build ends with its client or its daemon, and leaves nothing behind', as
     await node.kill(signal)
     await untilSleeping(false)
     await build.stop()
-    if (signal === 'SIGTERM') t.deepEqual(leftovers(node), [])
+    if (signal === 'SIGTERM') {
+      t.deepEqual([...leftovers(node), ...processesWith(`${CACHE_SYNC} ${node.dataDirectory}`)], [])
+    }
     await node.start()
     await untilClean(node)
   }
