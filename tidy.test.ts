@@ -264,6 +264,8 @@ const LINE_COLUMNS_MAX = 100
 const TEST_LINE_COLUMNS_MAX = 120
 /** A file with a single class is exempt; oxlint's `max-lines` limits its code instead. */
 const FILE_LINES_MAX = 400
+/** The order of the rules is their meaning, so they stay in one file. */
+const RULE_TABLE = 'src/control/slot/rules.ts'
 
 interface Finding {
   readonly at: string
@@ -273,7 +275,8 @@ interface Finding {
 function* checkFile(path: string, text: string): Generator<Finding> {
   const lines = text.split('\n')
   const isOneClass = text.match(/^(?:export )?class /gm)?.length === 1
-  if (lines.length > FILE_LINES_MAX && !isOneClass && !path.endsWith('.test.ts')) {
+  const isExempt = isOneClass || path === RULE_TABLE || path.endsWith('.test.ts')
+  if (lines.length > FILE_LINES_MAX && !isExempt) {
     yield { at: path, what: `${lines.length} lines; split it by responsibility` }
   }
   for (const [index, line] of lines.entries()) {

@@ -94,6 +94,7 @@ export class ControlLoop {
       if (signal.aborted) return
       const pass = this.#planner.plan()
       for (const [id, reason] of pass.unstorable) this.#logUnstorable(id, reason)
+      if (pass.rules.size > 0) this.#components.log.debug({ rules: [...pass.rules] }, 'decided')
       const applied = pass.actions.length === 0 || (await this.#propose(pass.actions))
       this.#isQuiet = !this.#hasNewCommits && pass.actions.length === 0
       this.#hasNewCommits = false

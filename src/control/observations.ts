@@ -102,7 +102,7 @@ export class Observations {
     const { id } = after
     if (hasLostReadiness(before, after)) this.restartNodeWait(after.nodeId, nowMs)
     if (isWaiting(after) && !this.#firstSeenAtMs.has(id)) this.#firstSeenAtMs.set(id, nowMs)
-    if (lacksData(after) && !(before && lacksData(before))) this.restartWait(id, nowMs)
+    if (beginsToWait(before, after)) this.#firstSeenAtMs.set(id, nowMs)
     if (after.status.state === 'running') {
       const isNew = !this.#runningSinceMs.has(id) || hasReloadChanged(before, after)
       if (isNew) this.#runningSinceMs.set(id, nowMs)
@@ -142,11 +142,6 @@ export class Observations {
 
   firstSeenMs(taskId: string): number {
     return this.#firstSeenAtMs.get(taskId) ?? this.startedMs
-  }
-
-  /** Treats the task as first seen now, which restarts its wait for its predecessor to stop. */
-  restartWait(taskId: string, nowMs: number): void {
-    this.#firstSeenAtMs.set(taskId, nowMs)
   }
 
   runningSinceMs(taskId: string): number | undefined {
@@ -246,6 +241,13 @@ function recentTimes(times: readonly number[] | undefined, nowMs: number): numbe
 function isWaiting(task: Task): boolean {
   if (isStandby(task)) return task.status.state === 'assigned'
   return task.desiredState === 'ready' || isUnassigned(task)
+}
+
+/** Whether the task has just begun to wait for its data, or for its predecessor to stop. */
+function beginsToWait(before: Task | undefined, after: Task): boolean {
+  if (lacksData(after)) return !(before && lacksData(before))
+  const isPrepared = after.desiredState === 'ready' && after.status.state === 'ready'
+  return isPrepared && before?.status.state !== 'ready'
 }
 
 /**

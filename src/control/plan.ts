@@ -7,17 +7,22 @@
 import { newIdentifier } from '../base/identifiers.ts'
 import type { Random } from '../base/random.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
-import { Overlay } from '../store/transactions/overlay.ts'
-import { TABLES, tableNames, type AnyObject, type TableName, type Tables } from '../store/tables.ts'
 import type { Meta } from '../store/table-definition.ts'
-import { compareTaskStates, slotKey } from '../store/tables/tasks.ts'
-import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
+import { TABLES, tableNames, type AnyObject, type TableName, type Tables } from '../store/tables.ts'
+import {
+  compareTaskStates,
+  slotKey,
+  type Task,
+  type TaskState,
+  type TaskStatus,
+} from '../store/tables/tasks.ts'
+import { Overlay } from '../store/transactions/overlay.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../store/transactions/transaction.ts'
 import type { Change, StoreView } from '../store/view.ts'
 import { PLAN_BYTES_MAX, toDraft, sizeProblem, estimateBytes } from './commands/entry-size.ts'
 import { Allocations } from './indexes/allocations.ts'
 import { Indexes } from './indexes/indexes.ts'
-import { SlotIndex, slotKeyOf } from './indexes/slot-index.ts'
+import { SlotIndex, slotKeyOf, type SlotKey } from './indexes/slot-index.ts'
 import { isPending, isUnassigned, withoutStandbys } from './task-state.ts'
 import type { Timer } from './worklist.ts'
 
@@ -72,6 +77,8 @@ export class Plan {
   readonly servicesWithNewTasks = new Set<string>()
   /** IDs of the services to plan again after the next change of any node, or of any node's load. */
   readonly watchers = { nodes: new Set<string>(), load: new Set<string>() }
+  /** The names of the rules that have decided a slot in this plan. */
+  readonly rules = new Set<string>()
   readonly #decryptor: TaskDecryptor | undefined
   readonly #overlay: Overlay
   readonly #slots: SlotIndex
@@ -197,9 +204,23 @@ export class Plan {
     return this.#fits(changes, changes * SMALL_ACTION_BYTES)
   }
 
-  /** Plans the service as a whole again at `atMs`, even if nothing is committed. */
-  requeueAt(serviceId: string, atMs: number): void {
-    this.#timers.push({ serviceId, slotKey: undefined, atMs })
+  /**
+   * Whether the objects fit, along with `changes` desired-state changes or removals. An object too
+   * large for any transaction does not mark the plan as truncated, so it blocks nothing else.
+   */
+  hasCapacityFor(objects: readonly AnyObject[], changes = 0): boolean {
+    let bytes = changes * SMALL_ACTION_BYTES
+    for (const object of objects) {
+      const size = this.#sizeOf(object)
+      if (size === undefined) return false
+      bytes += size
+    }
+    return this.#fits(objects.length + changes, bytes)
+  }
+
+  /** Plans the service, and optionally one slot, again at `atMs`, even if nothing is committed. */
+  requeueAt(serviceId: string, atMs: number, key?: SlotKey): void {
+    this.#timers.push({ serviceId, slotKey: key, atMs })
   }
 
   /** Plans the task's slot again at `atMs`, even if nothing is committed. */
@@ -243,21 +264,12 @@ export class Plan {
   }
 
   /**
-   * Creates a task if it fits along with `extraActions` more small actions. Returns whether the
-   * task was created.
+   * Creates `first`, for which there must be capacity, and then `others` for as long as they fit.
+   * Those must be unassigned, and have the same size as the first.
    */
-  maybeCreateTask(task: Task, extraActions = 0): boolean {
-    const isCreated = this.maybePut('tasks', task, extraActions)
-    if (isCreated) this.servicesWithNewTasks.add(task.serviceId)
-    return isCreated
-  }
-
-  /**
-   * Creates `first` and then `others`, for as long as they fit. All must be unassigned and have the
-   * same size.
-   */
-  createReplicas(first: Task, others: readonly Task[]): void {
-    if (!this.maybeCreateTask(first)) return
+  createTasks(first: Task, others: readonly Task[]): void {
+    this.put('tasks', first)
+    this.servicesWithNewTasks.add(first.serviceId)
     const { bytes } = this.#overlay.open('tasks', first.id)
     for (const task of others) {
       if (!this.#fits(1, bytes)) return
@@ -278,16 +290,11 @@ export class Plan {
 
   /**
    * Writes `object` if it fits along with `extraActions` more desired-state changes or removals,
-   * and returns whether it was written. An object too large for any transaction does not mark the
-   * plan as truncated, so it blocks nothing else.
+   * and returns whether it was written.
    */
   maybePut<T extends TableName>(table: T, object: Tables[T], extraActions = 0): boolean {
-    const bytes = estimateBytes(object)
-    const problem = sizeProblem(bytes)
-    if (problem !== undefined) {
-      this.#unstorable.set('serviceId' in object ? object.serviceId : object.id, problem)
-      return false
-    }
+    const bytes = this.#sizeOf(object)
+    if (bytes === undefined) return false
     const write = this.#overlay.of(table).get(object.id)
     const changes = write === undefined ? extraActions + 1 : extraActions
     const addedBytes = bytes - (write?.bytes ?? 0)
@@ -316,6 +323,11 @@ export class Plan {
       else this.maybePut('tasks', { ...task, status: { ...task.status } })
     }
     return true
+  }
+
+  /** Writes an object for which there is capacity. */
+  put<T extends TableName>(table: T, object: Tables[T]): void {
+    this.#put(table, object.id, object, estimateBytes(object))
   }
 
   remove(table: TableName, id: string): void {
@@ -351,6 +363,15 @@ export class Plan {
       })
     }
     return actions
+  }
+
+  /** Returns undefined, and records why, if no transaction could hold the object. */
+  #sizeOf(object: AnyObject): number | undefined {
+    const bytes = estimateBytes(object)
+    const problem = sizeProblem(bytes)
+    if (problem === undefined) return bytes
+    this.#unstorable.set('serviceId' in object ? object.serviceId : object.id, problem)
+    return undefined
   }
 
   #fits(changes: number, bytes: number): boolean {

@@ -10,6 +10,8 @@
 import { isDeepStrictEqual } from 'node:util'
 import { wallTimeText, type Clock } from '../base/clock.ts'
 import type { Random } from '../base/random.ts'
+import { siteOf } from '../store/specs/node-labels.ts'
+import { isPerSite } from '../store/specs/site-replicas.ts'
 import { TEMPLATED_VOLUME, type Service } from '../store/tables/services.ts'
 import type { SlotVolumes } from '../store/tables/slot-volumes.ts'
 import type { Task } from '../store/tables/tasks.ts'
@@ -25,18 +27,18 @@ import { Observations } from './observations.ts'
 import { ServiceSummary } from './orchestrator/service-work.ts'
 import { PASS_LIMITS, type PassLimits } from './pass-limits.ts'
 import { Plan, type LeaseDeadlines, type TaskDecryptor } from './plan.ts'
-import { enforceConstraints } from './scheduler/constraint-enforcer.ts'
+import { findEvictions } from './scheduler/constraint-enforcer.ts'
 import { Scheduler } from './scheduler/scheduler.ts'
 import { planRemovedService, planService, type ServiceResult } from './service-planner.ts'
+import { slotsOfSites } from './sites/site-slots.ts'
+import { chooseSlot } from './slot/apply.ts'
+import type { ChoiceOf } from './slot/decision.ts'
 import { StandbyPlanner } from './standbys/standby-planner.ts'
 import { isPlaced, isReleased } from './task-state.ts'
 import { MovePlanner, mayAffectVolumes } from './volumes/move-planner.ts'
 import { hasOneSlot, plainVolumeNames } from './volumes/partners.ts'
 import { ReportPlanner } from './volumes/report-planner.ts'
 import { Worklist } from './worklist.ts'
-import { siteOf } from '../store/specs/node-labels.ts'
-import { isPerSite } from '../store/specs/site-replicas.ts'
-import { slotsOfSites } from './sites/site-slots.ts'
 
 /** Dependencies of the planner. */
 export interface PlannerComponents {
@@ -62,6 +64,8 @@ export interface Pass {
   readonly actions: readonly Action[]
   /** Service, node or network ID → the reason why it, or one of its objects, cannot be stored. */
   readonly unstorable: ReadonlyMap<string, string>
+  /** The names of the rules that have decided a slot (`slot/rules.ts`). */
+  readonly rules: ReadonlySet<string>
   /** Call if the transaction was not applied, so that its work is planned again. */
   readonly reject: () => void
 }
@@ -163,7 +167,7 @@ export class Planner {
     this.#nodes.plan(plan, nodeIds)
     if (!this.#standbys.follow(plan)) return this.#planRest(plan, taken)
     const reject = (): void => this.#restore(plan, taken)
-    return { actions: plan.actions(), unstorable: plan.unstorable, reject }
+    return toPass(plan, reject)
   }
 
   #planRest(plan: Plan, taken: Taken): Pass {
@@ -194,7 +198,7 @@ export class Planner {
       this.#moves.mark(sourceIds)
       this.#scheduler.onRejected(scheduledIds)
     }
-    return { actions: plan.actions(), unstorable: plan.unstorable, reject }
+    return toPass(plan, reject)
   }
 
   close(): void {
@@ -207,8 +211,16 @@ export class Planner {
     reapNetworks(plan)
     for (const nodeId of nodeIds) {
       const node = plan.get('nodes', nodeId)
-      if (plan.fitsAll(() => node && enforceConstraints(plan, node))) nodes.delete(nodeId)
+      const evictions = node === undefined ? [] : findEvictions(plan, node)
+      if (evictions.every((choice) => this.#evict(plan, choice))) nodes.delete(nodeId)
     }
+  }
+
+  /** Returns false if the plan is full. The task of a removed service is stopped anyway. */
+  #evict(plan: Plan, choice: ChoiceOf<'evict'>): boolean {
+    const service = plan.get('services', choice.task.serviceId)
+    const { observations } = this
+    return !service || chooseSlot({ plan, service, observations }, slotKeyOf(choice.task), choice)
   }
 
   /** Returns, for each service whose endpoint cannot be allocated, the reason. */
@@ -478,4 +490,8 @@ export class Planner {
     this.#nodes.requestSweep()
     this.#scheduler.onSwarmChange()
   }
+}
+
+function toPass(plan: Plan, reject: () => void): Pass {
+  return { actions: plan.actions(), unstorable: plan.unstorable, rules: plan.rules, reject }
 }

@@ -2,25 +2,24 @@
  * Reconciles one service in one pass: its volumes, its endpoint, its changed slots, the service as
  * a whole, and its task history.
  */
+import { isPerSite } from '../store/specs/site-replicas.ts'
 import type { Service } from '../store/tables/services.ts'
 import { isTerminal, type Task } from '../store/tables/tasks.ts'
 import { allocateEndpoint } from './allocator/endpoints.ts'
 import type { SlotKey } from './indexes/slot-index.ts'
-import { globalOrchestrator } from './orchestrator/global.ts'
-import { jobOrchestrator } from './orchestrator/jobs.ts'
 import { isFallback } from './orchestrator/late-slots.ts'
-import { planLateSlots } from './orchestrator/late-updates.ts'
-import { replicatedOrchestrator } from './orchestrator/replicated.ts'
-import { serviceMode } from './orchestrator/service-mode.ts'
-import { changedSlots, type Orchestrator, type ServiceWork } from './orchestrator/service-work.ts'
+import { trackUpdate, planUpdate } from './orchestrator/rolling-update.ts'
+import { countSlot, planScaling } from './orchestrator/scaling.ts'
+import { serviceMode, isOnHold } from './orchestrator/service-mode.ts'
+import { changedSlots, type ServiceWork } from './orchestrator/service-work.ts'
 import { isLost } from './orchestrator/slots.ts'
 import { reapOrphans, reapTasks } from './orchestrator/task-reaper.ts'
 import type { Plan } from './plan.ts'
+import { planRebalance } from './rebalancing/rebalance.ts'
+import { bindSlots } from './sites/slot-binding.ts'
+import { reconcileSlot } from './slot/apply.ts'
 import { isStandby } from './task-state.ts'
 import { recordVolumes, releaseVolumes } from './volumes/record-starts.ts'
-import { isPerSite } from '../store/specs/site-replicas.ts'
-import { bindSlots } from './sites/slot-binding.ts'
-import { enforceSites, siteJobOrchestrator, siteOrchestrator } from './sites/site-orchestrators.ts'
 
 export interface ServiceResult {
   /** The part of the work that did not fit in the plan, if any. */
@@ -39,17 +38,23 @@ export function planService(marked: ServiceWork, isLastBatch: boolean): ServiceR
   const overflows = plan.overflows
   const current = (): Service => plan.get('services', stored.service.id) ?? stored.service
   const blocked = allocateEndpoint(plan, current())
-  enforceSites({ ...stored, service: current() }, stored.slotKeys)
-  planLateSlots({ ...stored, service: current() })
-  const service = current()
-  const work = { ...stored, service }
-  const orchestrator = orchestratorOf(plan, service)
-  orchestrator?.planSlots(work)
+  let work = { ...stored, service: current() }
+  for (const key of stored.slotKeys) work = reconcileSlot(work, key)
+  for (const key of work.slotKeys) countSlot(work, key)
+  trackUpdate(work)
   if (plan.overflows > overflows) return { remaining: 'slots', blocked }
-  const isServicePlanned = plan.fitsAll(() => isLastBatch && orchestrator?.planService(work))
-  const isReaped = plan.fitsAll(() => reapTasks(plan, service, changedSlots(work)))
+  const isServicePlanned = plan.fitsAll(() => isLastBatch && chooseSlots(work))
+  const isReaped = plan.fitsAll(() => reapTasks(plan, work.service, changedSlots(work)))
   if (!isReaped) return { remaining: 'slots', blocked }
   return { remaining: isServicePlanned ? undefined : 'service', blocked }
+}
+
+/** Makes the decisions that involve all slots. */
+function chooseSlots(work: ServiceWork): void {
+  if (isOnHold(work.service)) return
+  planScaling(work)
+  planUpdate(work)
+  if (serviceMode(work.service.spec) === 'replicated') planRebalance(work)
 }
 
 /**
@@ -58,9 +63,9 @@ export function planService(marked: ServiceWork, isLastBatch: boolean): ServiceR
  */
 function skipHealthySlots(work: ServiceWork): ReadonlySet<SlotKey> {
   const { plan, service, summary, slotKeys } = work
-  if (summary.update !== undefined || orchestratorOf(plan, service) !== replicatedOrchestrator) {
+  const isReplicated = serviceMode(service.spec) === 'replicated'
+  if (summary.update !== undefined || !isReplicated || isPerSite(plan.store, service.spec))
     return slotKeys
-  }
   const { slots } = plan
   const activeNodes = plan.hasChanged('nodes') ? undefined : plan.indexes.activeNodes
   const others = new Set<SlotKey>()
@@ -100,15 +105,4 @@ export function planRemovedService(
   if (!plan.fitsAll(() => reapOrphans(plan, tasks))) return { remaining: 'slots' }
   const isReleased = plan.fitsAll(() => isLastBatch && releaseVolumes(plan, serviceId))
   return { remaining: isReleased ? undefined : 'service' }
-}
-
-/** Returns undefined for a restored service that must not start yet. */
-function orchestratorOf({ store }: Plan, service: Service): Orchestrator | undefined {
-  if (service.awaitedVolumes !== undefined) return undefined
-  const mode = serviceMode(service.spec)
-  const hasSites = isPerSite(store, service.spec)
-  if (mode === 'replicated') return hasSites ? siteOrchestrator : replicatedOrchestrator
-  if (mode === 'global') return globalOrchestrator
-  if (service.jobStatus?.restored !== undefined) return undefined
-  return hasSites ? siteJobOrchestrator : jobOrchestrator
 }

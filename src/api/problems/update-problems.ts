@@ -1,22 +1,21 @@
 /** Reports the nodes that have not received a service's update. */
+import { isCanaryNode } from '../../control/orchestrator/canaries.ts'
 import {
   nodesOfTasks,
   outstandingNodes,
   outstandingText,
 } from '../../control/orchestrator/late-slots.ts'
-import { isCanaryNode } from '../../control/orchestrator/canaries.ts'
 import { isDirty } from '../../control/orchestrator/outdated-tasks.ts'
 import { isJob } from '../../control/orchestrator/service-mode.ts'
-import { isAvailable } from '../../control/rebalancing/node-stability.ts'
-import type { Node } from '../../store/tables/nodes.ts'
+import { dependencyWaits } from '../../control/sites/site-dependencies.ts'
+import { CANARY_LABEL } from '../../store/specs/canary-labels.ts'
+import { shownTasks } from '../../store/specs/standby.ts'
+import { acceptsNewTasks, type Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Problem } from './problem.ts'
-import type { TracedProblem } from './traced-problems.ts'
 import type { ServiceHealth } from './service-problems.ts'
-import { shownTasks } from '../../store/specs/standby.ts'
-import { CANARY_LABEL } from '../../store/specs/canary-labels.ts'
-import { dependencyWaits } from '../../control/sites/site-dependencies.ts'
+import type { TracedProblem } from './traced-problems.ts'
 
 /** Old tasks run during a download, so the replica count does not show an unfinished update. */
 export function updateHealth(store: StoreView, service: Service): ServiceHealth {
@@ -33,9 +32,9 @@ export function updateHealth(store: StoreView, service: Service): ServiceHealth 
     const Advice = `to resume the update: skein service update ${name}`
     return { isConverged: false, problems: outstanding(service, late, { Advice }) }
   }
-  const away = late.filter((node) => !isAvailable(node))
+  const away = late.filter((node) => !acceptsNewTasks(node))
   const updating = (isRollingOut(service) ? outdatedNodes(store, service) : late).filter(
-    isAvailable,
+    acceptsNewTasks,
   )
   const problems =
     away.length > 0
@@ -88,7 +87,7 @@ function absentCanaries(store: StoreView, service: Service): string[] {
   const nodes = nodesOfTasks(store, store.find('tasks', 'serviceId', service.id)).filter(
     (node) => node.spec.Availability !== 'drain' && isCanaryNode(service, node),
   )
-  const away = nodes.filter((node) => !isAvailable(node))
+  const away = nodes.filter((node) => !acceptsNewTasks(node))
   return (away.length > 0 ? away : nodes).map(({ id }) => id)
 }
 

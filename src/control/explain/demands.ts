@@ -1,16 +1,16 @@
 /** Groups the tasks that need a node, and invents the task that a service would create next. */
 import { at } from '../../base/assert.ts'
+import { isPerSite } from '../../store/specs/site-replicas.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { assignsTaskAddresses, withTaskAddresses } from '../allocator/networks.ts'
 import { isGlobal } from '../orchestrator/service-mode.ts'
-import { isOccupied, listSlots, maybeCreateTask } from '../orchestrator/slots.ts'
+import { isOccupied, listSlots, buildTask } from '../orchestrator/slots.ts'
 import { Plan } from '../plan.ts'
 import { isUnassigned } from '../task-state.ts'
 import { findHome } from '../volumes/volume-placement.ts'
 import { slotsWithData } from '../volumes/volume-records.ts'
 import { withNode, type NodeLoad } from './node-load.ts'
-import { isPerSite } from '../../store/specs/site-replicas.ts'
 
 /** Addresses are counted one at a time, so counting stops here. */
 const COUNTED_ADDRESSES_MAX = 256
@@ -64,9 +64,8 @@ export function nextTask(plan: Plan, service: Service): Task | undefined {
   if (isPerSite(plan.store, service.spec)) return undefined
   const scratch = scratchPlan(plan)
   const number = isGlobal(service.spec) ? 0 : nextSlot(plan, service)
-  const id = scratch.newId()
-  maybeCreateTask(scratch, service, { id, number, nodeId: '', desiredState: 'running' })
-  return scratch.get('tasks', id)
+  const task = buildTask(scratch, service, { number, nodeId: '', desiredState: 'running' })
+  return scratch.hasCapacityFor([task]) ? task : undefined
 }
 
 function scratchPlan({ store, context, indexes }: Plan): Plan {

@@ -5,10 +5,12 @@
  */
 import { parseIpv4 } from '../../base/ipv4.ts'
 import { setMember } from '../../base/set-member.ts'
+import { jobDependencies } from '../../store/specs/job-dependencies.ts'
+import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
 import { wantsStandby } from '../../store/specs/standby.ts'
 import { TABLES, tableNames, type TableName } from '../../store/tables.ts'
 import type { Network } from '../../store/tables/networks.ts'
-import type { Node } from '../../store/tables/nodes.ts'
+import { acceptsNewTasks } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { Change, StoreView } from '../../store/view.ts'
@@ -17,8 +19,6 @@ import { NodeUsage } from '../scheduler/node-usage.ts'
 import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
 import { Allocations } from './allocations.ts'
 import { SlotIndex } from './slot-index.ts'
-import { jobDependencies } from '../../store/specs/job-dependencies.ts'
-import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
 
 export class Indexes {
   readonly slots = new SlotIndex()
@@ -90,7 +90,7 @@ export class Indexes {
         this.#onNetwork(id, after)
         return
       case 'nodes':
-        setMember(this.activeNodes, id, isActive(after))
+        setMember(this.activeNodes, id, acceptsNewTasks(after))
         nodeIds.add(id)
         return
       case 'attachments':
@@ -156,10 +156,6 @@ export class Indexes {
     }
     this.allocations.setUsage(usage)
   }
-}
-
-function isActive(node: Node | undefined): boolean {
-  return node?.status.state === 'ready' && node.spec.Availability === 'active'
 }
 
 /** Objects by group and ID. A group exists only while it has members. */

@@ -14,7 +14,7 @@ export interface Slot {
   readonly number: number
   /** The slot's node in a global service. Empty in a replicated service. */
   readonly nodeId: string
-  /** Oldest first. Never empty. */
+  /** Oldest first. Never empty in an index. */
   readonly all: readonly Task[]
   /** The subset of `all` that is not marked for removal, without standbys. */
   readonly tasks: readonly Task[]
@@ -43,6 +43,11 @@ export function buildSlot(key: SlotKey, all: readonly Task[]): Slot | undefined 
   const standbys = tasks === all ? NONE : all.filter((task) => isKept(task) && isStandby(task))
   const live = tasks.every(shouldRun) ? tasks : tasks.filter(shouldRun)
   return { key, number, nodeId: typeof key === 'string' ? key : '', all, tasks, live, standbys }
+}
+
+export function emptySlot(key: SlotKey): Slot {
+  const [number, nodeId] = typeof key === 'string' ? [0, key] : [key, '']
+  return { key, number, nodeId, all: NONE, tasks: NONE, live: NONE, standbys: NONE }
 }
 
 function isOrdinary(task: Task): boolean {

@@ -3,7 +3,7 @@ import { isUnenforceable, shouldRestart } from '../../store/specs/restart-policy
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { Slot, SlotKey } from '../indexes/slot-index.ts'
+import type { Slot } from '../indexes/slot-index.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { allowsNode } from '../volumes/partners.ts'
 import { isCanaryNode, isOnTrial, promotedService } from './canaries.ts'
@@ -11,7 +11,7 @@ import { hasFailedReload, isReloading } from './config-reload.ts'
 import { isDormant } from './device-waits.ts'
 import { isDirty } from './outdated-tasks.ts'
 import type { ServiceContext } from './service-work.ts'
-import { finishedTask, isLost, isServing } from './slots.ts'
+import { finishedTask, isLost } from './slots.ts'
 import type { CanarySlot } from './update-progress.ts'
 
 /** Whether the update must leave the slot alone until it is promoted. */
@@ -28,25 +28,6 @@ export function awaitsPromotion(context: ServiceContext, slot: Slot): boolean {
     const old = plan.get('tasks', task.predecessor ?? '')
     return old === undefined || (isOnCanaryNode(context, old) && !isLost(plan, old))
   })
-}
-
-/**
- * Returns the context in which to reconcile a slot. In a slot that awaits promotion, it first stops
- * the tasks that only the update would have dealt with.
- */
-export function enterSlot<T extends ServiceContext>(context: T, key: SlotKey): T {
-  const { plan, service } = context
-  const slot = service.canary && plan.slots.get(service.id, key)
-  if (slot === undefined || !awaitsPromotion(context, slot)) return context
-  const promoted = promotedService(service)
-  const kept = slot.live.findLast((task) => isServing(plan, task) && !isDirty(plan, promoted, task))
-  for (const task of slot.live) {
-    if (kept === undefined && !isUnassigned(task)) continue
-    const isUnwanted =
-      isDirty(plan, promoted, task) || (isUnassigned(task) && isOnTrial(service, task))
-    if (isUnwanted && plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
-  }
-  return { ...context, service: promoted }
 }
 
 /**

@@ -9,10 +9,11 @@
  */
 import { configSignal } from '../../store/specs/service-labels.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
+import { runtimeFor } from '../../store/tables/node-runtimes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Plan } from '../plan.ts'
-import { runtimeFor } from '../../store/tables/node-runtimes.ts'
+import { hasSameEndpoint } from './outdated-tasks.ts'
 import { hasSameContract } from './task-contract.ts'
 import { isSameTemplate } from './task-template.ts'
 
@@ -28,25 +29,17 @@ export function canReload(plan: Plan, service: Service, task: Task): boolean {
   const node = plan.get('nodes', task.nodeId)
   if (node === undefined || runtimeFor(task.spec, node.description)?.canReload !== true)
     return false
-  if (!hasSameContract(task, service.spec)) return false
+  if (!hasSameContract(task, service.spec) || !hasSameEndpoint(task, service)) return false
   return isSameTemplate(withoutSources(task.spec), withoutSources(template))
 }
 
-/**
- * Writes the service's config references into the task. Returns false if the change does not fit in
- * the plan.
- */
-export function maybeReload(plan: Plan, service: Service, task: Task): boolean {
-  const { specVersion, spec } = service
+/** Returns the task with the service's config references. */
+export function reloaded({ specVersion, spec }: Service, task: Task): Task {
   const signal = configSignal(spec.Labels) ?? ''
   const { Configs = [] } = spec.TaskTemplate.ContainerSpec
   const ContainerSpec = { ...task.spec.ContainerSpec, Configs }
-  return plan.maybePut('tasks', {
-    ...task,
-    spec: { ...task.spec, ContainerSpec },
-    specVersion,
-    reload: { specVersion, signal },
-  })
+  const reload = { specVersion, signal }
+  return { ...task, spec: { ...task.spec, ContainerSpec }, specVersion, reload }
 }
 
 /** Whether the task's node has yet to report the result of a reload. */

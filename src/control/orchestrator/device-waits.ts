@@ -18,17 +18,19 @@ export const MOVE_AFTER_MS = 15_000
 /** Interval between searches for another node. */
 const SEARCH_INTERVAL_MS = 2_000
 
-/** Whether a replica should leave its node now. If it may have to later, its slot is requeued. */
-export function shouldFollowDevice(context: ServiceContext, task: Task): boolean {
+/**
+ * Returns the present time if a replica should leave its node for lack of a device, and otherwise
+ * when to check again. Returns undefined if it has no reason to leave.
+ */
+export function deviceWait(context: ServiceContext, task: Task): number | undefined {
   const { plan, service, observations } = context
-  if (task.slot === 0 || isUnassigned(task) || !awaitsDevice(plan, task)) return false
-  if (hasLocalData(plan, task) || isDirty(plan, service, task)) return false
+  if (task.slot === 0 || isUnassigned(task) || !awaitsDevice(plan, task)) return undefined
+  if (hasLocalData(plan, task) || isDirty(plan, service, task)) return undefined
   const { nowMs } = plan.context
   const endedMs = observations.endedAtMs(task.predecessor ?? '')
   const moveAtMs = Math.max(observations.firstSeenMs(task.id), endedMs) + MOVE_AFTER_MS
-  if (nowMs >= moveAtMs && wouldFit(plan, service, { ...task, nodeId: '' })) return true
-  plan.requeueSlotAt(task, Math.max(moveAtMs, nowMs + SEARCH_INTERVAL_MS))
-  return false
+  if (nowMs >= moveAtMs && wouldFit(plan, service, { ...task, nodeId: '' })) return nowMs
+  return Math.max(moveAtMs, nowMs + SEARCH_INTERVAL_MS)
 }
 
 /**

@@ -2,7 +2,7 @@
  * A slot is *late* if it missed an update because its node was down, or paused in a global service,
  * or because its site was waiting for a dependency.
  * The task that it last ran is its *fallback*, and is marked with `Task.lateSince` until a newer
- * task has passed its monitoring period (`late-updates.ts`).
+ * task has passed its monitoring period (`slot/late-facts.ts`).
  */
 import { byName, nameList } from '../../base/wording.ts'
 import { features } from '../../store/features.ts'

@@ -1,6 +1,6 @@
 /**
  * Services that swap host-mode ports would wait for each other forever, because each old task runs
- * until its successor is prepared (`download-first.ts`), and no successor can be placed. One of the
+ * until its successor is prepared, and no successor can be placed. One of the
  * old tasks therefore stops first. A service that merely waits for a port keeps running.
  */
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
@@ -12,25 +12,21 @@ import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
 import { wouldFit } from '../scheduler/fit-check.ts'
 import { hostPortKeys } from '../scheduler/node-usage.ts'
 import { isPending, isStandby, isUnassigned, shouldRun } from '../task-state.ts'
-import { handOver } from './download-first.ts'
 import type { ServiceContext } from './service-work.ts'
 import type { SlotProgress } from './update-progress.ts'
 
-/** Stops one old task if the update is part of a cycle, and none of its replicas is down yet. */
-export function maybeBreakPortCycle(
+/** Returns the slot to stop if the update is part of a cycle, and no replica is down yet. */
+export function slotInPortCycle(
   { plan, service }: ServiceContext,
   unsettled: readonly SlotProgress[],
-): boolean {
+): SlotProgress | undefined {
   const [first] = unsettled
-  const successor = first?.upToDate.find(awaitsHandover)
-  if (first === undefined || successor === undefined) return false
+  if (first?.upToDate.some(awaitsHandover) !== true) return undefined
   if (unsettled.some(({ state, outdated }) => state !== 'stuck' || outdated.length === 0))
-    return false
+    return undefined
   const awaitedIds = new Set(awaitedServiceIds(plan, service.id))
   for (const id of awaitedIds) for (const next of awaitedServiceIds(plan, id)) awaitedIds.add(next)
-  if (!awaitedIds.has(service.id)) return false
-  handOver(plan, successor, first.outdated)
-  return true
+  return awaitedIds.has(service.id) ? first : undefined
 }
 
 /** Returns the services whose outgoing tasks are all that keeps this one from placing a task. */

@@ -2,7 +2,7 @@
 import test from 'ava'
 import { successorTaskId } from '../../store/specs/restart-policy.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
-import { LEADER_RESTART_GRACE_MS } from './restarts.ts'
+import { LEADER_RESTART_GRACE_MS } from '../slot/facts.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { SECOND_NS, withImage, slots, withTemplate } from '../testing/specs.ts'
 

@@ -1,8 +1,8 @@
 /**
- * Rolling updates replace tasks whose template or ports differ from their service's spec, or reload
- * their configs (`config-reload.ts`), a few slots at a time. Progress is derived from the tasks
- * themselves, so a new leader continues where the old one stopped. Only the timers for the delay
- * and the monitoring period start over.
+ * A rolling update chooses, a few at a time, the slots whose tasks differ from their service's
+ * spec. The rules of a slot (`slot/rules.ts`) then replace those tasks or reload their configs.
+ * Progress is derived from the tasks themselves, so a new leader continues where the old one
+ * stopped. Only the timers for the delay and the monitoring period start over.
  *
  *   (none) ─dirty─► updating ─all new, monitored─► completed
  *                      │ failures over the ratio
@@ -13,43 +13,37 @@
  * failure is tolerated. Once a new task fits on no node, only slots whose new tasks can be placed
  * are updated, so an unschedulable spec takes down at most one replica. If the new task fits only
  * in place of the old one, even `start-first` stops the old task first. In either order, the old
- * task runs until the new one has been prepared (`download-first.ts`).
+ * task runs until the new one has been prepared.
  *
  * An update may begin with a canary phase (`canary-phase.ts`), in which only some slots take part.
  *
  * The behaviour follows SwarmKit's `manager/orchestrator/update/updater.go`.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
+import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
-import { isHeldByPair } from '../standbys/pair-state.ts'
-import { canReload, isReloading, maybeReload } from './config-reload.ts'
-import type { Plan } from '../plan.ts'
-import { isStandby, isUnassigned, shouldRun } from '../task-state.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
+import type { Slot, SlotKey } from '../indexes/slot-index.ts'
+import type { Plan } from '../plan.ts'
+import { FitCheck } from '../scheduler/fit-check.ts'
+import { chooseSlot } from '../slot/apply.ts'
+import { hasFailed, presentTasks, findUpdate } from '../slot/update-facts.ts'
+import { isHeldByPair } from '../standbys/pair-state.ts'
+import { isStandby, isUnassigned, shouldRun } from '../task-state.ts'
+import { persistentMounts } from '../volumes/task-volumes.ts'
+import { awaitsPromotion, canarySlot } from './canary-slots.ts'
+import { isReloading } from './config-reload.ts'
+import { isFallback } from './late-slots.ts'
+import { belongsToUpdate, isDirty } from './outdated-tasks.ts'
+import { slotInPortCycle } from './port-cycles.ts'
+import { isJob } from './service-mode.ts'
 import { changedSlots, type ServiceContext, type ServiceWork } from './service-work.ts'
+import { hasStopped, isLost } from './slots.ts'
+import { newTaskContract } from './task-contract.ts'
+import { isUpdateFailure, maybeComplete, maybeEndCanaryPhase, maybeFail } from './update-outcome.ts'
 import { UpdateProgress, isInProgress, isPaused, type SlotProgress } from './update-progress.ts'
 import { updateSettings, type UpdateSettings } from './update-settings.ts'
-import { FitCheck } from '../scheduler/fit-check.ts'
-import { finishedTask, hasStopped, isLost, maybeCreateTask } from './slots.ts'
-import type { Slot, SlotKey } from '../indexes/slot-index.ts'
-import { newTaskContract } from './task-contract.ts'
-import { belongsToUpdate, hasSameEndpoint, isDirty } from './outdated-tasks.ts'
-import { persistentMounts } from '../volumes/task-volumes.ts'
-import { awaitsVolumeOf, runsDuringMove } from '../volumes/volume-placement.ts'
-import { awaitsHandover } from '../../store/specs/task-handover.ts'
-import {
-  handOver,
-  hasFailed,
-  maybeHandOverRetried,
-  prepareSuccessor,
-  taskToKeep,
-} from './download-first.ts'
-import { awaitsItsNode, isFallback, isOutOfReach } from './late-slots.ts'
-import { maybeBreakPortCycle } from './port-cycles.ts'
-import { isUpdateFailure, maybeComplete, maybeEndCanaryPhase, maybeFail } from './update-outcome.ts'
-import { awaitsPromotion, canarySlot } from './canary-slots.ts'
-import { awaitsDependency } from '../sites/site-dependencies.ts'
 
 /** The state needed to judge the slots of one service against one state of the plan. */
 interface UpdateContext extends ServiceContext {
@@ -60,7 +54,7 @@ interface UpdateContext extends ServiceContext {
 /** Records the progress of the changed slots. Costs little unless the service is being updated. */
 export function trackUpdate(work: ServiceWork): void {
   const { plan, service, summary } = work
-  if (!isAllocated(service)) return
+  if (isJob(service.spec) || !isAllocated(service)) return
   const needsUpdate = (slot: Slot): boolean =>
     presentTasks(plan, slot).some((task) => isDirty(plan, service, task))
   if (summary.update === undefined) {
@@ -85,7 +79,7 @@ export function planUpdate(work: ServiceWork): void {
   }
   plan.requeueOnNodeChange(service.id)
   if (service.canary !== undefined && maybeEndCanaryPhase(context, update)) return
-  stopOutdated(context, unsettled)
+  unblockSlot(context, unsettled)
   advance(context, update, unsettled)
 }
 
@@ -102,7 +96,11 @@ function advance(
   const state = service.updateStatus?.state
   if (isPaused(state)) return
   if (isInProgress(state) && maybeFail(context, update)) return
-  if (maybeHandOverRetried(context, unsettled) || maybeBreakPortCycle(context, unsettled)) return
+  const overdue = retriedSlot(context, unsettled) ?? slotInPortCycle(context, unsettled)
+  if (overdue !== undefined) {
+    chooseSlot(context, overdue.slot.key, { type: 'force-handover' })
+    return
+  }
   // Slots with unassigned tasks do not wait for their turn, because those tasks would otherwise be
   // scheduled with the old spec. They still count until their new tasks run or are stuck.
   const unassigned = unsettled.filter((entry) => entry.state === 'dirty')
@@ -118,9 +116,22 @@ function advance(
   if (state === undefined && !hasOnlyLateSlots(update)) beginUpdate(plan, service)
   const taken = busy.length + unassigned.length
   const limit = settings.parallelism === 0 ? Infinity : settings.parallelism - taken
-  for (const entry of [...unassigned, ...nextSlots(context, update, limit)]) {
-    if (!plan.fitsAll(() => replaceSlot(context, entry))) return
-  }
+  for (const { slot } of [...unassigned, ...nextSlots(context, update, limit)])
+    if (!chooseSlot(context, slot.key, { type: 'update' })) return
+}
+
+/** A slot whose successor has failed must be chosen again once a retry has been prepared. */
+function retriedSlot(
+  { settings: { parallelism } }: UpdateContext,
+  slots: readonly SlotProgress[],
+): SlotProgress | undefined {
+  const busy = slots.filter(({ state }) => state === 'busy')
+  if (parallelism > 0 && busy.length >= parallelism) return undefined
+  return slots.find(({ state, upToDate }) => state === 'done' && upToDate.some(isPrepared))
+}
+
+function isPrepared(task: Task): boolean {
+  return awaitsHandover(task) && task.status.state === 'ready'
 }
 
 /** Repeating a deployment clears the update status, but late slots do not start a new update. */
@@ -141,42 +152,25 @@ function recordSlots(
   const { plan, service } = context
   for (const key of keys) {
     const slot = plan.slots.get(service.id, key)
-    const takesPart = slot !== undefined && slot.tasks.length > 0 && !isSkipped(context, slot)
     const failed =
       slot?.all.filter((task) => !isStandby(task) && isUpdateFailure(context, task)) ?? []
     update.record(
       key,
-      takesPart ? slotProgress(context, slot) : undefined,
+      slot && slotProgress(context, slot),
       failed.map(({ id }) => id),
     )
     if (service.canary !== undefined) update.recordCanary(key, slot && canarySlot(context, slot))
   }
 }
 
-/** Whether the slot must first wait for a promotion, a dependency or its node. */
-function isSkipped(context: ServiceContext, slot: Slot): boolean {
-  const { plan, service } = context
-  if (awaitsPromotion(context, slot) || awaitsDependency(plan.store, service, slot.number))
-    return true
-  if (slot.nodeId === '') return awaitsItsNode(plan, service, slot)
-  const node = plan.get('nodes', slot.nodeId)
-  return node?.spec.Availability === 'pause' || node?.status.state === 'down'
-}
-
-/** Returns the tasks that occupy the slot, and that the update may replace. */
-function presentTasks(plan: Plan, slot: Slot): readonly Task[] {
-  const finished = finishedTask(slot)
-  return finished === undefined ? slot.live.filter((task) => !isOutOfReach(plan, task)) : [finished]
-}
-
-function slotProgress(context: UpdateContext, slot: Slot): SlotProgress {
-  const { plan, service } = context
-  const present = presentTasks(plan, slot)
-  const outdated = present.filter((task) => isDirty(plan, service, task))
-  const upToDate = present.filter((task) => !outdated.includes(task))
-  const slotTasks = { slot, outdated, upToDate }
-  const isHeld = outdated.some((task) => !isUnassigned(task) && isHeldByPair(plan, task))
-  return { ...slotTasks, state: isHeld ? 'busy' : slotState(context, slotTasks) }
+/** Returns undefined if the slot takes no part in the update at the moment. */
+function slotProgress(context: UpdateContext, slot: Slot): SlotProgress | undefined {
+  const tasks = awaitsPromotion(context, slot) ? undefined : findUpdate(context, slot)
+  if (tasks === undefined) return undefined
+  const isHeld = tasks.outdated.some(
+    (task) => !isUnassigned(task) && isHeldByPair(context.plan, task),
+  )
+  return { slot, ...tasks, state: isHeld ? 'busy' : slotState(context, { slot, ...tasks }) }
 }
 
 function slotState(
@@ -260,48 +254,18 @@ function canUpdateSafely(
   return fit.wouldFit(isGlobal ? next : { ...next, nodeId: '' }, outdated)
 }
 
-/**
- * Stops an old task in any of these cases:
- * - Its replacement is running.
- * - Its replacement needs its resources, and no other slot is already empty for the same reason.
- * - Its replacement is waiting for it to stop. This happens if the node restarted the old task
- *   before learning of the update.
- * - The order is `stop-first` and the replacement is about to use the old task's volume, which its
- *   node does not allow. This happens if that node has returned, or the order has been changed.
- *
- * If the replacement needs the old task's resources or volume, a handover takes its place.
- */
-function stopOutdated(context: UpdateContext, progress: readonly SlotProgress[]): void {
-  const { plan, settings } = context
+/** Lets one new task have the resources of its old one, unless a slot is empty for that reason. */
+function unblockSlot(context: UpdateContext, progress: readonly SlotProgress[]): void {
   const hasEmptySlot = progress.some(({ state, outdated, upToDate }) => {
     return state === 'busy' && (outdated.length === 0 || upToDate.some(awaitsHandover))
   })
   const next = hasEmptySlot ? undefined : progress.find((entry) => entry.state === 'blocked')
-  for (const entry of progress) {
-    const { slot, outdated, upToDate } = entry
-    const successor = upToDate.find(awaitsHandover)
-    if (successor !== undefined) {
-      // An address is the only thing that the two tasks cannot share.
-      if (entry === next && context.fit.lacksAddress(outdated)) handOver(plan, successor, outdated)
-      continue
-    }
-    const isReplacementReady = upToDate.some(({ status, desiredState }) => {
-      return status.state === 'running' || desiredState === 'ready'
-    })
-    const mustReleaseVolume = settings.order === 'stop-first' && blocksVolume(plan, entry)
-    if (entry !== next && !isReplacementReady && !mustReleaseVolume) continue
-    const kept = isReplacementReady ? undefined : taskToKeep(context, outdated)
-    if (kept !== undefined) prepareSuccessor(context, slot, kept)
-    else for (const task of outdated) if (plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
-  }
-}
-
-function blocksVolume(plan: Plan, { outdated, upToDate }: SlotProgress): boolean {
-  const awaits = (task: Task, old: Task): boolean =>
-    isUnassigned(task)
-      ? awaitsVolumeOf(plan, task, old)
-      : task.nodeId === old.nodeId && persistentMounts(task.spec).length > 0
-  return outdated.some((old) => !isLost(plan, old) && upToDate.some((task) => awaits(task, old)))
+  if (next === undefined) return
+  const { slot, outdated, upToDate } = next
+  if (!upToDate.some(awaitsHandover)) chooseSlot(context, slot.key, { type: 'make-room' })
+  // An address is the only thing that the two tasks of a handover cannot share.
+  else if (context.fit.lacksAddress(outdated))
+    chooseSlot(context, slot.key, { type: 'force-handover' })
 }
 
 function beginUpdate(plan: Plan, service: Service): void {
@@ -311,33 +275,4 @@ function beginUpdate(plan: Plan, service: Service): void {
   const { at } = plan.context
   const updateStatus = { state: 'updating', startedAt: at, message: 'update in progress' } as const
   plan.maybePut('services', { ...current, updateStatus })
-}
-
-function replaceSlot(context: UpdateContext, progress: SlotProgress): void {
-  const { plan, service, settings } = context
-  const { slot, outdated } = progress
-  if (outdated.every((task) => hasSameEndpoint(task, service) && canReload(plan, service, task))) {
-    for (const task of outdated) if (!maybeReload(plan, service, task)) return
-    return
-  }
-  const running = outdated.some((task) => !isUnassigned(task) && !isLost(plan, task))
-  // The move stops the old task, once most of its data is on the new node.
-  const isMoving = outdated.some((task) => runsDuringMove(plan, service, task))
-  const startFirst = isMoving || (settings.order === 'start-first' && running)
-  const kept = startFirst ? undefined : taskToKeep(context, outdated)
-  if (kept !== undefined) {
-    prepareSuccessor(context, slot, kept)
-    return
-  }
-  const seed = {
-    number: slot.number,
-    nodeId: slot.nodeId,
-    desiredState: startFirst || !running ? 'running' : 'ready',
-    predecessor: outdated.at(-1),
-    mayBeCanary: true,
-  } as const
-  if (!maybeCreateTask(plan, service, seed, outdated.length)) return
-  for (const task of outdated) {
-    if (!startFirst || (isMoving && isUnassigned(task))) plan.setDesiredState(task, 'shutdown')
-  }
 }

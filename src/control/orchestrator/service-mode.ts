@@ -49,3 +49,8 @@ export function jobSize({ Mode: mode }: ServiceSpec): {
   const { MaxConcurrent: concurrent = 1, TotalCompletions: total = 0 } = mode?.ReplicatedJob ?? {}
   return { concurrent, completions: total === 0 ? concurrent : total }
 }
+
+/** Whether the service was restored from a backup, and must not start yet. */
+export function isOnHold({ awaitedVolumes, jobStatus }: Service): boolean {
+  return awaitedVolumes !== undefined || jobStatus?.restored !== undefined
+}

@@ -1,5 +1,5 @@
 /**
- * The unit of work of the orchestrators. A pass reconciles only the slots that have changed.
+ * The work on one service. A pass reconciles only the slots that have changed.
  * Decisions about the service as a whole, such as scaling, rely on a summary of the other slots.
  */
 import { setMember } from '../../base/set-member.ts'
@@ -23,14 +23,6 @@ export interface ServiceWork extends ServiceContext {
   readonly summary: ServiceSummary
 }
 
-/** The two steps of planning a service. */
-export interface Orchestrator {
-  /** Reconciles the changed slots and records them in the summary. */
-  planSlots(work: ServiceWork): void
-  /** Makes the decisions that involve all slots. Runs only once the summary is complete. */
-  planService(work: ServiceWork): void
-}
-
 /**
  * What earlier passes found out about a service's slots. Each slot's entry is rewritten when the
  * slot changes. When the service changes, the summary is dropped and all slots are planned again.
@@ -44,6 +36,8 @@ export class ServiceSummary {
   surplus: readonly SlotKey[] = []
   /** The sites whose nodes have changed since slots were last bound. Undefined stands for all. */
   changedSites: Set<string> | undefined
+  /** The sites that may have empty slots to fill. */
+  readonly countedSites = new Set<string>()
   /** Exists only while tasks are being updated. */
   update: UpdateProgress | undefined
 }

@@ -3,11 +3,6 @@
  * has a task that should run, or while its newest task has ended and the restart policy allows no
  * successor.
  */
-import { at } from '../../base/assert.ts'
-import { newIdentifiers } from '../../base/identifiers.ts'
-import type { Node } from '../../store/tables/nodes.ts'
-import type { Service } from '../../store/tables/services.ts'
-import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import { features } from '../../store/features.ts'
 import { effectiveTemplate } from '../../store/specs/job-schedule.ts'
 import {
@@ -15,16 +10,19 @@ import {
   successorRestarts,
   shouldRestart,
 } from '../../store/specs/restart-policy.ts'
+import { isTakingOver } from '../../store/specs/task-handover.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import type { Service } from '../../store/tables/services.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { bySlotOrder, type Slot } from '../indexes/slot-index.ts'
 import type { Plan, Writable } from '../plan.ts'
+import { siteOfSlot } from '../sites/site-slots.ts'
 import { pairedSlot } from '../standbys/pair-state.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
+import { promotedService } from './canaries.ts'
 import { isJob, iterationOf } from './service-mode.ts'
 import { newTaskContract } from './task-contract.ts'
-import { isTakingOver } from '../../store/specs/task-handover.ts'
-import { promotedService } from './canaries.ts'
-import { siteOfSlot } from '../sites/site-slots.ts'
 
 /** Returns all slots of the service that are not being removed, ordered by number. */
 export function listSlots(plan: Plan, service: Service): Slot[] {
@@ -113,7 +111,7 @@ export function hasStopped(store: Pick<StoreView, 'get'>, task: Task): boolean {
 const NO_PORTS: Task['ports'] = []
 
 /** The fields of a new task that do not come from its service. */
-interface TaskSeed {
+export interface TaskSeed {
   /** By default, a new ID is generated. */
   readonly id?: string
   readonly number: number
@@ -122,36 +120,9 @@ interface TaskSeed {
   readonly predecessor?: Task | undefined
   readonly attempt?: number
   readonly handover?: Task['handover']
+  readonly lateSince?: number
   /** Set if the task may have a spec that has not been promoted (`canaries.ts`). */
   readonly mayBeCanary?: boolean
-}
-
-/**
- * Creates a pending task from the service's current spec, if the plan has capacity for it and for
- * `extraActions` more small actions. Returns whether the task was created.
- */
-export function maybeCreateTask(
-  plan: Plan,
-  service: Service,
-  seed: TaskSeed,
-  extraActions = 0,
-): boolean {
-  return plan.maybeCreateTask(buildTask(plan, service, seed), extraActions)
-}
-
-/** Creates a pending task in each of the numbered slots, for as long as the plan has capacity. */
-export function createReplicas(plan: Plan, service: Service, numbers: readonly number[]): void {
-  const [number] = numbers
-  if (number === undefined) return
-  const first = buildTask(plan, service, { number, nodeId: '', desiredState: 'running' })
-  const { partition } = first
-  const others = newIdentifiers(plan.context.random, numbers.length - 1).map((id, position) => {
-    const task = { ...first, id, slot: at(numbers, position + 1) }
-    if (partition !== undefined) task.partition = { ...partition, leaseId: id }
-    if (first.site !== undefined) setSite(plan, task)
-    return task
-  })
-  plan.createReplicas(first, others)
 }
 
 /** Builds a pending task from the service's current spec, without adding it to the plan. */
@@ -176,6 +147,7 @@ export function buildTask(plan: Plan, source: Service, seed: TaskSeed): Task {
   if (isJob(service.spec)) task.jobIteration = iterationOf(service)
   if (seed.predecessor !== undefined) task.predecessor = seed.predecessor.id
   if (seed.handover !== undefined) task.handover = seed.handover
+  if (seed.lateSince !== undefined) task.lateSince = seed.lateSince
   if (service.siteSlots !== undefined) setSite(plan, task)
   setRestartCounters(plan, task, seed)
   const logDriver = defaultLogDriver(plan, service)
@@ -186,7 +158,7 @@ export function buildTask(plan: Plan, source: Service, seed: TaskSeed): Task {
 }
 
 /** The service's current label decides, even if the task is built from an earlier spec. */
-function setSite(plan: Plan, task: Writable<Task>): void {
+export function setSite(plan: Plan, task: Writable<Task>): void {
   const service = plan.get('services', task.serviceId)
   const site = service && siteOfSlot(plan, service, task.slot)
   if (site !== undefined) task.site = site

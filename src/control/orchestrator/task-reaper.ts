@@ -7,12 +7,13 @@
 import type { Service } from '../../store/tables/services.ts'
 import { holdsResources, isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { Slot } from '../indexes/slot-index.ts'
-import type { Plan } from '../plan.ts'
-import { isUnassigned, shouldRun } from '../task-state.ts'
-import { mayHoldLease } from '../leases/handover.ts'
+import { isSingle, mayBeRunning } from '../leases/lease-granter.ts'
 import { orphanTask } from '../node-planner.ts'
-import { finishedTask, hasStopped } from './slots.ts'
+import type { Plan } from '../plan.ts'
+import { apply } from '../slot/apply.ts'
+import { isUnassigned, shouldRun } from '../task-state.ts'
 import { isFallback } from './late-slots.ts'
+import { finishedTask, hasStopped } from './slots.ts'
 
 /** Default number of finished tasks kept per slot. */
 const TASK_HISTORY_DEFAULT = 5
@@ -49,8 +50,7 @@ function trimHistory(plan: Plan, slot: Slot, limit: number): void {
 /** Stops and then deletes the tasks of a removed service. */
 export function reapOrphans(plan: Plan, tasks: readonly Task[]): void {
   for (const task of tasks) {
-    if (!plan.hasCapacity()) return
-    plan.setDesiredState(task, 'remove')
+    if (!apply(plan, { rule: 'remove-slot', remove: [task] })) return
     const current = plan.get('tasks', task.id)
     if (current !== undefined) maybeReap(plan, current)
   }
@@ -65,6 +65,16 @@ function maybeReap(plan: Plan, task: Task): void {
 function maybeDelete(plan: Plan, task: Task): void {
   if (!hasStopped(plan, task) || mayHoldLease(plan, task)) return
   if (plan.hasCapacity()) plan.remove('tasks', task.id)
+}
+
+/** The next leader could not learn of a lease, and of its length, if its task were deleted. */
+function mayHoldLease(plan: Plan, task: Task): boolean {
+  if (!isSingle(task) || !mayBeRunning(task)) return false
+  // The task can be granted a lease until its shutdown is committed.
+  if (shouldRun(plan.store.get('tasks', task.id) ?? task)) return true
+  const untilMs = plan.context.leases?.heldUntilMs(task) ?? 0
+  if (untilMs > plan.context.nowMs) plan.requeueSlotAt(task, untilMs)
+  return untilMs > plan.context.nowMs
 }
 
 function isAbandoned(plan: Plan, task: Task): boolean {

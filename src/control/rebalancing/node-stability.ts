@@ -3,7 +3,7 @@
  * rebalancing. The wait doubles with each recent outage, so a node behind a flapping link soon
  * stops qualifying, whatever the rhythm of its outages.
  */
-import type { Node } from '../../store/tables/nodes.ts'
+import { acceptsNewTasks, type Node } from '../../store/tables/nodes.ts'
 
 /** The wait for a node that is new, or has had one outage. */
 export const NODE_STABLE_MS = 60_000
@@ -37,7 +37,7 @@ export class NodeStability {
       return
     }
     const history = this.#histories.get(after.id) ?? this.#initial
-    if (isAvailable(after) && !isAvailable(before)) {
+    if (acceptsNewTasks(after) && !acceptsNewTasks(before)) {
       this.#histories.set(after.id, { ...history, availableSinceMs: nowMs })
     } else if (after.status.state === 'down' && before?.status.state === 'ready') {
       const recent = history.outagesMs.filter((atMs) => nowMs - atMs < OUTAGE_WINDOW_MS)
@@ -51,9 +51,4 @@ export class NodeStability {
     const { availableSinceMs, outagesMs } = this.#histories.get(nodeId) ?? this.#initial
     return availableSinceMs + NODE_STABLE_MS * 2 ** Math.max(0, outagesMs.length - 1)
   }
-}
-
-/** Whether the node accepts new tasks. */
-export function isAvailable(node: Node | undefined): boolean {
-  return node?.status.state === 'ready' && node.spec.Availability === 'active'
 }

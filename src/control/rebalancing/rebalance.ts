@@ -1,6 +1,6 @@
 /**
  * Rebalances a replicated service that has the label `skein.rebalance=on` or a pending request.
- * Replicas move in batches of the update parallelism (`move-chooser.ts`, `moves.ts`). A batch
+ * Replicas move in batches of the update parallelism (`move-chooser.ts`). A batch
  * starts only when the previous one has passed its monitoring period, no update is under way and
  * every replica is running.
  *
@@ -11,28 +11,28 @@
  * The label alone writes nothing while the service is balanced.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { rebalancesAutomatically } from '../../store/specs/service-labels.ts'
+import { at } from '../../base/assert.ts'
 import { wantsStandby } from '../../store/specs/standby.ts'
-import type { Node } from '../../store/tables/nodes.ts'
+import { acceptsNewTasks, type Node } from '../../store/tables/nodes.ts'
 import type { RebalanceStatus, ReplicaMove } from '../../store/tables/rebalance-status.ts'
 import type { Service } from '../../store/tables/services.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
-import { FAILURE_WINDOW_MS } from '../observations.ts'
-import type { ServiceContext } from '../orchestrator/service-work.ts'
-import { settingsOf } from '../orchestrator/update-settings.ts'
-import { isDirty } from '../orchestrator/outdated-tasks.ts'
-import { isServing, listSlots } from '../orchestrator/slots.ts'
 import type { Slot } from '../indexes/slot-index.ts'
+import { FAILURE_WINDOW_MS } from '../observations.ts'
+import { isDirty } from '../orchestrator/outdated-tasks.ts'
+import type { ServiceContext } from '../orchestrator/service-work.ts'
+import { isServing, listSlots, isLost } from '../orchestrator/slots.ts'
+import { settingsOf, type UpdateSettings } from '../orchestrator/update-settings.ts'
 import { wouldFit } from '../scheduler/fit-check.ts'
-import { isUnassigned } from '../task-state.ts'
-import { PAIRED_REASON, localDataReason } from './eligibility.ts'
-import { MoveChooser, type ChosenMove } from './move-chooser.ts'
-import { advanceMove, isInProgress, maybeStartMove, type MoveContext } from './moves.ts'
-import { isAvailable } from './node-stability.ts'
 import { totalCount } from '../sites/site-counts.ts'
 import { awaitsItsSite } from '../sites/site-state.ts'
-import { at } from '../../base/assert.ts'
+import { reconcileSlot, chooseSlot } from '../slot/apply.ts'
+import { SlotFacts } from '../slot/facts.ts'
+import { isOpen, isRebalanceWanted } from '../slot/rebalance-facts.ts'
+import { isUnassigned, shouldRun } from '../task-state.ts'
+import { PAIRED_REASON, localDataReason } from './eligibility.ts'
+import { MoveChooser, type ChosenMove } from './move-chooser.ts'
 
 /**
  * Maximum number of moves in a batch, whatever the parallelism, and in the status. It limits the
@@ -46,13 +46,14 @@ const NAMED_NODES_MAX = 3
 const AWAITING_UPDATE = 'waiting for the update to complete'
 const AWAITING_REPLICAS = 'waiting for all replicas to be running and stable'
 
-/** Whether {@link planRebalance} has anything to consider for the service. */
-function needsRebalancePlan(service: Service): boolean {
-  return isWanted(service) || service.rebalanceStatus?.state === 'running'
+/** A service that is being rebalanced, and its update settings. */
+interface RunContext extends ServiceContext {
+  readonly settings: UpdateSettings
 }
 
-function isWanted({ spec, rebalanceRequest }: Service): boolean {
-  return rebalanceRequest !== undefined || rebalancesAutomatically(spec.Labels)
+/** Whether {@link planRebalance} has anything to consider for the service. */
+function needsRebalancePlan(service: Service): boolean {
+  return isRebalanceWanted(service) || service.rebalanceStatus?.state === 'running'
 }
 
 /** Advances the rebalancing of a replicated service by one step, after the update's step. */
@@ -66,44 +67,36 @@ export function planRebalance({ plan, service: { id }, observations }: ServiceCo
   const slots = listSlots(plan, service)
   const present = slots.filter(({ number }) => !awaitsItsSite(plan, service, number))
   const run = currentRun(context)
-  if (run.moves.some(isInProgress)) {
+  if (run.moves.some(isOpen)) {
     // The next batch is left to the pass that follows this write, which sees its changes.
-    write(context, advanceMoves(context, run, slots))
+    write(context, followMoves(context, run))
   } else if (hasTooManyFailures(context, run)) {
     const taskId = run.moves.findLast(({ state }) => state === 'failed')?.newTaskId
     const culprit = taskId === undefined ? 'moved tasks' : `task ${taskId}`
     finish(context, run, 'paused', `paused due to failure or early termination of ${culprit}`)
-  } else if (!isWanted(service)) finish(context, run, 'cancelled', 'cancelled by the user')
+  } else if (!isRebalanceWanted(service)) finish(context, run, 'cancelled', 'cancelled by the user')
   else if (mustAwaitUpdate(context, present)) wait(context, run, AWAITING_UPDATE)
   else planBatch(context, run, present)
 }
 
 /** Returns the status of the run in progress, or that of a run that would start now. */
-function currentRun({ plan, service: { rebalanceStatus: last } }: MoveContext): RebalanceStatus {
+function currentRun({ plan, service: { rebalanceStatus: last } }: RunContext): RebalanceStatus {
   if (last?.state === 'running') return last
   const failedNodeIds = last?.failedNodeIds ?? []
   const startedAt = plan.context.at
   return { state: 'running', startedAt, message: '', moves: [], moved: 0, failed: 0, failedNodeIds }
 }
 
-function advanceMoves(
-  context: MoveContext,
-  run: RebalanceStatus,
-  slots: readonly Slot[],
-): RebalanceStatus {
-  const { service } = context
-  const shouldDrop = !isWanted(service) || isUpdating(service) || hasOutdatedTasks(context, slots)
-  const byNumber = new Map(slots.map((slot) => [slot.number, slot]))
+function followMoves(context: RunContext, run: RebalanceStatus): RebalanceStatus {
   const moves: ReplicaMove[] = []
   const failedNodeIds = new Set(run.failedNodeIds)
   let { moved, failed } = run
   for (const move of run.moves) {
-    if (!isInProgress(move)) {
+    if (!isOpen(move)) {
       moves.push(move)
       continue
     }
-    const slot = byNumber.get(move.slot)
-    const state = slot && advanceMove(context, move, { slot, shouldDrop })
+    const state = stateOf(context, move)
     if (state === undefined) continue
     moves.push({ ...move, state })
     if (state === 'moved') moved += 1
@@ -115,9 +108,36 @@ function advanceMoves(
   return { ...run, moves, moved, failed, failedNodeIds: [...failedNodeIds] }
 }
 
+/**
+ * Returns the state to which the slot's rules have brought a move, or undefined if it is dropped.
+ */
+function stateOf(context: RunContext, move: ReplicaMove): ReplicaMove['state'] | undefined {
+  // A node may have been lost in this pass, which has not marked the slot yet.
+  if (!context.plan.fitsAll(() => reconcileSlot(context, move.slot))) return move.state
+  const { rebalance, live } = new SlotFacts(context, move.slot)
+  const { old, successor, hasFailed } = rebalance ?? {}
+  const isReturning = live.some((task) => isUnassigned(task) && task.nodeId === move.fromNodeId)
+  if (hasFailed === true) return isReturning ? 'returning' : 'failed'
+  if (successor === undefined) return undefined
+  if (old !== undefined) return shouldRun(successor) ? 'moving' : undefined
+  return monitor(context, successor)
+}
+
+function monitor(context: RunContext, task: Task): ReplicaMove['state'] | undefined {
+  const { plan, service, observations, settings } = context
+  if (isLost(plan, task) || task.desiredState === 'remove') return undefined
+  const runningMs = observations.runningSinceMs(task.id)
+  const isLive = shouldRun(task) && !isTerminal(task.status.state)
+  if (runningMs === undefined) return isLive ? 'moving' : undefined
+  const doneMs = runningMs + Math.max(settings.monitorMs, settings.delayMs)
+  if (doneMs <= plan.context.nowMs) return 'moved'
+  plan.requeueAt(service.id, doneMs)
+  return 'moving'
+}
+
 /** The failure action `rollback` also pauses, because each failed move has already been undone. */
 function hasTooManyFailures(
-  { plan, service, settings }: MoveContext,
+  { plan, service, settings }: RunContext,
   run: RebalanceStatus,
 ): boolean {
   if (settings.failureAction === 'continue') return false
@@ -128,7 +148,7 @@ function isUpdating({ updateStatus }: Service): boolean {
   return updateStatus?.state === 'updating' || updateStatus?.state === 'rollback_started'
 }
 
-function hasOutdatedTasks({ plan, service }: MoveContext, slots: readonly Slot[]): boolean {
+function hasOutdatedTasks({ plan, service }: RunContext, slots: readonly Slot[]): boolean {
   if (!isAllocated(service)) return true
   return slots.some(({ number, live }) => {
     return (
@@ -138,7 +158,7 @@ function hasOutdatedTasks({ plan, service }: MoveContext, slots: readonly Slot[]
 }
 
 /** An update never completes while a replica fits on no node, so that is not waited for. */
-function mustAwaitUpdate(context: MoveContext, slots: readonly Slot[]): boolean {
+function mustAwaitUpdate(context: RunContext, slots: readonly Slot[]): boolean {
   if (hasOutdatedTasks(context, slots)) return true
   return isUpdating(context.service) && !slots.some(({ live }) => live.some(isUnplaced))
 }
@@ -148,7 +168,7 @@ function isUnplaced(task: Task): boolean {
 }
 
 /** Starts the next batch, or ends the run if there is none. */
-function planBatch(context: MoveContext, run: RebalanceStatus, slots: readonly Slot[]): void {
+function planBatch(context: RunContext, run: RebalanceStatus, slots: readonly Slot[]): void {
   const { plan } = context
   const replicas = slots.flatMap(({ live }) => live.at(-1) ?? [])
   const replacement = replicas[0] && replacementOf(context, replicas[0])
@@ -161,7 +181,7 @@ function planBatch(context: MoveContext, run: RebalanceStatus, slots: readonly S
 }
 
 function planMoves(
-  context: MoveContext,
+  context: RunContext,
   run: RebalanceStatus,
   tasks: {
     readonly slots: readonly Slot[]
@@ -198,7 +218,7 @@ function planMoves(
 }
 
 /** Returns a task like the ones that the service creates at present. */
-function replacementOf({ plan, service }: MoveContext, task: Task): Task {
+function replacementOf({ plan, service }: RunContext, task: Task): Task {
   const { address: _address, ...rest } = task
   return {
     ...rest,
@@ -213,7 +233,7 @@ function replacementOf({ plan, service }: MoveContext, task: Task): Task {
  * Returns a reason to wait, unless each slot's only live task has been running for the monitoring
  * period. If that is only a matter of time, the service is planned again then.
  */
-function healthProblem(context: MoveContext, slots: readonly Slot[]): string | undefined {
+function healthProblem(context: RunContext, slots: readonly Slot[]): string | undefined {
   const { plan, service, observations, settings } = context
   let healthyAtMs = 0
   for (const { live } of slots) {
@@ -235,7 +255,7 @@ function healthProblem(context: MoveContext, slots: readonly Slot[]): string | u
  * rebalance has decided that the nodes are ready for it, so only the label waits for them.
  */
 function objectionTo(
-  { plan, service, observations }: MoveContext,
+  { plan, service, observations }: RunContext,
   run: RebalanceStatus,
   { node, replacement }: { readonly node: Node; readonly replacement: Task },
 ): string | undefined {
@@ -250,7 +270,7 @@ function objectionTo(
     return 'tasks failed there recently'
   }
   // A node that becomes ready in this plan has not been observed yet.
-  const isNew = !isAvailable(plan.store.get('nodes', node.id))
+  const isNew = !acceptsNewTasks(plan.store.get('nodes', node.id))
   const stableAtMs = observations.nodeStability.stableAtMs(node.id)
   if (stableAtMs > nowMs) plan.requeueAt(service.id, stableAtMs)
   return isNew || stableAtMs > nowMs ? 'not yet stable' : undefined
@@ -268,7 +288,7 @@ function resultMessage(choosers: readonly MoveChooser[]): string {
 }
 
 function chooseBatch(
-  { plan, settings }: MoveContext,
+  { plan, settings }: RunContext,
   first: ChosenMove,
   chooser: Pick<MoveChooser, 'next'>,
 ): ReplicaMove[] {
@@ -284,11 +304,11 @@ function chooseBatch(
 }
 
 /** Records the moves before it creates their tasks, so that no task is left without its move. */
-function startBatch(context: MoveContext, run: RebalanceStatus, batch: readonly ReplicaMove[]) {
+function startBatch(context: RunContext, run: RebalanceStatus, batch: readonly ReplicaMove[]) {
   const moves = [...run.moves, ...batch].slice(-MOVES_MAX)
   if (!write(context, { ...run, message: 'moving replicas', moves })) return
   // A move whose task does not fit in the plan is dropped by the next pass.
-  for (const move of batch) if (!maybeStartMove(context, move)) return
+  for (const move of batch) if (!chooseSlot(context, move.slot, { type: 'rebalance', move })) return
 }
 
 /** Whether a run has started or been requested, and so has a status to keep up to date. */
@@ -296,13 +316,13 @@ function isUnderWay({ rebalanceRequest, rebalanceStatus }: Service): boolean {
   return rebalanceRequest !== undefined || rebalanceStatus?.state === 'running'
 }
 
-function wait(context: MoveContext, run: RebalanceStatus, message: string): void {
+function wait(context: RunContext, run: RebalanceStatus, message: string): void {
   if (isUnderWay(context.service)) write(context, { ...run, message })
 }
 
 /** Ends the run, which also answers the request. */
 function finish(
-  { plan, service }: MoveContext,
+  { plan, service }: RunContext,
   run: RebalanceStatus,
   state: Exclude<RebalanceStatus['state'], 'running'>,
   message: string,
@@ -314,7 +334,7 @@ function finish(
 }
 
 /** Stores the status if it has changed. Returns false if it does not fit in the plan. */
-function write({ plan, service }: MoveContext, rebalanceStatus: RebalanceStatus): boolean {
+function write({ plan, service }: RunContext, rebalanceStatus: RebalanceStatus): boolean {
   if (isDeepStrictEqual(rebalanceStatus, service.rebalanceStatus)) return true
   return plan.maybePut('services', { ...service, rebalanceStatus })
 }

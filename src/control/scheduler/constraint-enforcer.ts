@@ -8,23 +8,22 @@
  */
 import { FreeResources } from '../../store/specs/generic-resources.ts'
 import type { Node } from '../../store/tables/nodes.ts'
-import { holdsResources, isTerminal, type Task } from '../../store/tables/tasks.ts'
-import { isSingle } from '../leases/lease-granter.ts'
-import { meetsConstraintExpressions } from './constraints.ts'
-import type { Plan } from '../plan.ts'
-import { isStandby, isUnassigned, shouldRun } from '../task-state.ts'
-import { policyOf } from '../volumes/volume-policy.ts'
-import { findSlotData } from '../volumes/volume-records.ts'
-import { isLeaving } from './handover-placement.ts'
-import { reservationOf, sharesResources } from './node-usage.ts'
+import { holdsResources, type Task } from '../../store/tables/tasks.ts'
 import { isOnTrial, promotedService, serviceOnNode } from '../orchestrator/canaries.ts'
 import { isDirty } from '../orchestrator/outdated-tasks.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
 import { isInProgress, isPaused } from '../orchestrator/update-progress.ts'
+import type { Plan } from '../plan.ts'
+import type { ChoiceOf } from '../slot/decision.ts'
+import { isStandby, isUnassigned, shouldRun } from '../task-state.ts'
+import { meetsConstraintExpressions } from './constraints.ts'
+import { isLeaving } from './handover-placement.ts'
+import { reservationOf, sharesResources } from './node-usage.ts'
 
-/** Rejects the tasks that no longer fit on `node`. */
-export function enforceConstraints(plan: Plan, node: Node): void {
-  if (node.spec.Availability !== 'active' || node.status.state === 'down') return
+/** Returns the tasks that no longer fit on `node`, and why. */
+export function findEvictions(plan: Plan, node: Node): ChoiceOf<'evict'>[] {
+  if (node.spec.Availability !== 'active' || node.status.state === 'down') return []
+  const evictions: ChoiceOf<'evict'>[] = []
   const total = node.description.resources
   const reservedTotal = { nanoCpus: 0, memoryBytes: 0 }
   const free = new FreeResources(total.generic)
@@ -33,19 +32,24 @@ export function enforceConstraints(plan: Plan, node: Node): void {
     const { nanoCpus, memoryBytes } = reservationOf(task)
     const generic = sharesResources(task) ? [] : (task.genericResources ?? [])
     if (isExcluded(plan, task, node)) {
-      evict(plan, task, 'assigned node no longer meets constraints')
+      evictions.push({ type: 'evict', task, reason: 'assigned node no longer meets constraints' })
     } else if (
       exceeds(reservedTotal.nanoCpus, nanoCpus, total.nanoCpus) ||
       exceeds(reservedTotal.memoryBytes, memoryBytes, total.memoryBytes) ||
       !free.has(generic)
     ) {
-      evict(plan, task, 'assigned node no longer has enough resources')
+      evictions.push({
+        type: 'evict',
+        task,
+        reason: 'assigned node no longer has enough resources',
+      })
     } else {
       reservedTotal.nanoCpus += nanoCpus
       reservedTotal.memoryBytes += memoryBytes
       free.take(generic)
     }
   }
+  return evictions
 }
 
 function exceeds(reservedTotal: number, requested: number, total: number): boolean {
@@ -86,22 +90,4 @@ function constraintsOf(plan: Plan, task: Task): readonly string[] | undefined {
   const isOld = service.canary && !isOnTrial(service, task) && isDirty(plan, service, task)
   const { spec } = isOld ? promotedService(service) : serviceOnNode(plan, service, task.nodeId)
   return spec.TaskTemplate.Placement?.Constraints
-}
-
-/**
- * Marks the task as rejected and shuts it down. A task that has already ended and is waiting to
- * restart keeps its status, but gets no successor on this node. A `single` task keeps its status
- * too, because a terminal state would release its lease while it is still running. So does a
- * task that takes its volumes along, because their final copy must wait for its real end. If that
- * move has already begun, it is left to stop the task.
- */
-export function evict(plan: Plan, task: Task, reason: string): void {
-  const [service, data] = [plan.get('services', task.serviceId), findSlotData(plan, task)]
-  const isMovable = service !== undefined && policyOf(plan, service, data).mode === 'move'
-  if (isMovable && data?.move?.phase === 'first-copy') return
-  const status =
-    isTerminal(task.status.state) || isSingle(task) || isMovable
-      ? task.status
-      : plan.finalStatus(task, 'rejected', reason)
-  plan.maybePut('tasks', { ...task, status, desiredState: 'shutdown' })
 }

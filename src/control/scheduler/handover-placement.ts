@@ -1,5 +1,5 @@
 /**
- * Places a task that is prepared while its predecessor runs (`orchestrator/download-first.ts`). The
+ * Places a task that is prepared while its predecessor runs (`slot/replacement.ts`). The
  * two never run together, so on one node they share their reservations and host ports.
  */
 import { isDeepStrictEqual } from 'node:util'

@@ -32,6 +32,7 @@ import { isReloading } from '../orchestrator/config-reload.ts'
 import { createService, updateService } from '../commands/commands.ts'
 import type { ControlOptions } from '../control-loop.ts'
 import { ControlPlane } from '../control-plane.ts'
+import type { Reachability } from '../node-planner.ts'
 import type { Writable } from '../plan.ts'
 import { isStandby } from '../task-state.ts'
 import { LeaseHolders } from './lease-holders.ts'
@@ -91,6 +92,12 @@ export class FakeSwarm implements Proposer {
   controlTransactions = 0
   /** Whether the control plane is waiting for the result of a proposal. */
   isProposing = false
+  readonly reachability: Reachability = {
+    lastReachableMs: (nodeId) => this.#lastReachableMs(nodeId),
+    outageOf: (nodeId) => this.outages.get(nodeId),
+    isRestarting: (nodeId) => this.restarting.has(nodeId),
+    isUnseen: (nodeId) => !this.#lastHeardMs.has(nodeId),
+  }
   readonly #lastHeardMs = new Map<string, number>()
   #index = 0
 
@@ -104,12 +111,7 @@ export class FakeSwarm implements Proposer {
         clock: this.clock,
         random: this.random,
         log: { ...silentLogger, warn: (fields) => this.warnings.push(fields) },
-        reachability: {
-          lastReachableMs: (nodeId) => this.#lastReachableMs(nodeId),
-          outageOf: (nodeId) => this.outages.get(nodeId),
-          isRestarting: (nodeId) => this.restarting.has(nodeId),
-          isUnseen: (nodeId) => !this.#lastHeardMs.has(nodeId),
-        },
+        reachability: this.reachability,
       },
       this.options,
     )

@@ -142,8 +142,7 @@ class MovePass {
     const inProgress = this.#leaving.filter((group) => group.some(isCopying))
     for (const group of new Set([...inProgress, ...this.#leaving])) {
       const move = this.#nextMove(group)
-      const isWritten = group.every((record) => this.#write(record, move))
-      if (isWritten && move.phase === 'final-copy') this.#stopTasks(group)
+      for (const record of group) if (!this.#write(record, move)) break
     }
   }
 
@@ -230,13 +229,6 @@ class MovePass {
     const volumes = [...(this.#claims.get(id)?.volumes ?? []), ...destinations.volumes]
     this.#claims.set(id, { usage, volumes })
     return id
-  }
-
-  #stopTasks(group: readonly SlotVolumes[]): void {
-    for (const task of group.flatMap((record) => this.#liveTasks(record))) {
-      if (!isUnassigned(task) && this.#plan.hasCapacity())
-        this.#plan.setDesiredState(task, 'shutdown')
-    }
   }
 
   #liveTasks({ serviceId, slot }: SlotVolumes): readonly Task[] {

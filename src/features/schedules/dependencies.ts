@@ -5,26 +5,29 @@
 import type { ClockAndLog } from '../../base/components.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { isSwarmError } from '../../base/errors.ts'
+import { nameList, pluralise } from '../../base/wording.ts'
 import { serviceCounts } from '../../control/commands/commands.ts'
-import { isGlobal, isJob, replicasOf } from '../../control/orchestrator/service-mode.ts'
-import { isDirty } from '../../control/orchestrator/outdated-tasks.ts'
-import { isLost } from '../../control/orchestrator/slots.ts'
-import { byAge, shouldRun } from '../../control/task-state.ts'
 import { slotKeyOf } from '../../control/indexes/slot-index.ts'
-import { features } from '../../store/features.ts'
-import { jobDependencies, type JobDependency } from '../../store/specs/job-dependencies.ts'
-import { activeRun } from '../../store/tables/schedule-status.ts'
-import type { OmittedSites, ScheduleStatus } from '../../store/tables/schedule-status.ts'
-import type { Service } from '../../store/tables/services.ts'
-import { isTerminal, type Task } from '../../store/tables/tasks.ts'
-import type { StoreView } from '../../store/view.ts'
-import { shownTasks } from '../../store/specs/standby.ts'
+import { completedCount } from '../../control/orchestrator/job-progress.ts'
+import { isDirty } from '../../control/orchestrator/outdated-tasks.ts'
+import { isGlobal, isJob, replicasOf } from '../../control/orchestrator/service-mode.ts'
+import { isLost } from '../../control/orchestrator/slots.ts'
 import { countOf, siteCensus, totalCount } from '../../control/sites/site-counts.ts'
 import { slotsAt } from '../../control/sites/site-slots.ts'
 import { siteState } from '../../control/sites/site-state.ts'
-import { completedCount } from '../../control/orchestrator/jobs.ts'
+import { byAge, shouldRun } from '../../control/task-state.ts'
+import { features } from '../../store/features.ts'
+import { jobDependencies, type JobDependency } from '../../store/specs/job-dependencies.ts'
 import { isPerSite } from '../../store/specs/site-replicas.ts'
-import { nameList, pluralise } from '../../base/wording.ts'
+import { shownTasks } from '../../store/specs/standby.ts'
+import {
+  activeRun,
+  type OmittedSites,
+  type ScheduleStatus,
+} from '../../store/tables/schedule-status.ts'
+import type { Service } from '../../store/tables/services.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
+import type { StoreView } from '../../store/view.ts'
 
 /** Other jobs are not planned while the leader waits for an answer. */
 const ANSWER_TIMEOUT_MS = 5_000

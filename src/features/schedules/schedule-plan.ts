@@ -5,27 +5,31 @@
  */
 import { wallTimeText } from '../../base/clock.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { formatGoDuration } from '../../formats/quantity.ts'
-import { ON_TIME_MS, type JobSchedule } from '../../store/specs/job-schedule.ts'
-import { activeRun, withRun, withRunEnded } from '../../store/tables/schedule-status.ts'
-import type { ScheduleStatus, JobRun } from '../../store/tables/schedule-status.ts'
-import type { Service } from '../../store/tables/services.ts'
-import type { StoreView } from '../../store/view.ts'
+import { pluralise } from '../../base/wording.ts'
 import { startedRun, type JobState } from '../../control/commands/job-commands.ts'
-import { hasStopped, isLost } from '../../control/orchestrator/slots.ts'
-import { latestTime, type NextTime } from '../../formats/cron.ts'
-import type { Readiness } from './dependencies.ts'
-import { nextUnhandled, spanBefore, withSpan } from './handled-times.ts'
-import type { Task } from '../../store/tables/tasks.ts'
 import { slotKeyOf, type SlotKey } from '../../control/indexes/slot-index.ts'
-import { isEligible } from '../../control/orchestrator/global.ts'
+import { isEligible } from '../../control/orchestrator/eligible-nodes.ts'
 import { isGlobal, iterationOf, jobSize } from '../../control/orchestrator/service-mode.ts'
-import { byAge, shouldRun } from '../../control/task-state.ts'
+import { hasStopped, isLost } from '../../control/orchestrator/slots.ts'
+import { siteCensus, type SiteCensus } from '../../control/sites/site-counts.ts'
 import { slotsAt } from '../../control/sites/site-slots.ts'
 import { awaitsItsSite } from '../../control/sites/site-state.ts'
-import { siteCensus, type SiteCensus } from '../../control/sites/site-counts.ts'
-import { pluralise } from '../../base/wording.ts'
-import { isTerminal } from '../../store/tables/tasks.ts'
+import { byAge, shouldRun } from '../../control/task-state.ts'
+import { latestTime, type NextTime } from '../../formats/cron.ts'
+import { formatGoDuration } from '../../formats/quantity.ts'
+import { ON_TIME_MS, type JobSchedule } from '../../store/specs/job-schedule.ts'
+import {
+  activeRun,
+  withRun,
+  withRunEnded,
+  type ScheduleStatus,
+  type JobRun,
+} from '../../store/tables/schedule-status.ts'
+import type { Service } from '../../store/tables/services.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { Readiness } from './dependencies.ts'
+import { nextUnhandled, spanBefore, withSpan } from './handled-times.ts'
 
 /** An earlier time predates this release, so it comes from a clock that has not been set. */
 const PLAUSIBLE_FROM_MS = Date.UTC(2025, 0, 1)

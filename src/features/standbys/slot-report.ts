@@ -6,16 +6,15 @@ import { shellWord } from '../../base/wording.ts'
 import { countsAsRunning } from '../../control/commands/commands.ts'
 import { standbyProblem } from '../../control/commands/standby-rules.ts'
 import { hostnameOf } from '../../control/volumes/move-text.ts'
-import type { Node } from '../../store/tables/nodes.ts'
+import { allowsNode } from '../../control/volumes/partners.ts'
+import { SITE_LABEL, siteOf } from '../../store/specs/node-labels.ts'
+import { acceptsNewTasks, type Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { dataFindings } from './data-findings.ts'
 import type { Finding, SlotContext } from './finding.ts'
 import { bestSide, isPrimaryConfirmed, type LivePair } from './live-pair.ts'
-import { SITE_LABEL, siteOf } from '../../store/specs/node-labels.ts'
-import { allowsNode } from '../../control/volumes/partners.ts'
-import { isAvailable } from '../../control/rebalancing/node-stability.ts'
 
 export interface SlotReport {
   readonly standby: StandbyJson
@@ -66,7 +65,7 @@ function placementObstacle({ store, service }: SlotContext, task: Task): string 
   }
   const allowed = others.filter(({ id }) => allowsNode(store, service, id))
   if (allowed.length === 0) return 'no other node at its site meets its constraints'
-  if (!allowed.some(isAvailable)) return 'the other suitable nodes are down, drained or paused'
+  if (!allowed.some(acceptsNewTasks)) return 'the other suitable nodes are down, drained or paused'
   return 'the leader has not found a node with room for it'
 }
 

@@ -1,6 +1,6 @@
 /**
  * The rules of a handover that the leader and the nodes share. In a handover, a task is prepared
- * while its predecessor still runs (`control/orchestrator/download-first.ts`). One transaction then
+ * while its predecessor still runs (`control/slot/replacement.ts`). One transaction then
  * stops the old task and starts the new one, whose node keeps the order (`agent/handover-wait.ts`).
  */
 import { compareTaskStates, isTerminal, type Task } from '../tables/tasks.ts'

@@ -248,3 +248,7 @@ function isManager(node: Node | undefined): boolean {
 export function isStillManager({ spec, certificate }: Node): boolean {
   return spec.Role === 'manager' || certificate !== undefined
 }
+
+export function acceptsNewTasks(node: Node | undefined): boolean {
+  return node?.status.state === 'ready' && node.spec.Availability === 'active'
+}

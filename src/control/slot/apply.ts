@@ -1,0 +1,80 @@
+/** Writes decisions into a plan. No other module creates, starts or stops a task. */
+import { at } from '../../base/assert.ts'
+import { newIdentifiers } from '../../base/identifiers.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { SlotKey } from '../indexes/slot-index.ts'
+import type { ServiceContext } from '../orchestrator/service-work.ts'
+import { buildTask, setSite } from '../orchestrator/slots.ts'
+import type { Plan } from '../plan.ts'
+import { decide } from './decide.ts'
+import { hasChanges, isSeparable, type Choice, type Decision } from './decision.ts'
+import { SlotFacts } from './facts.ts'
+
+/** Bounds the work on one slot in one pass. Its changes mark it for the next pass anyway. */
+const STEPS_MAX = 16
+
+/**
+ * Decides a slot again and again, until it needs nothing more or the plan is full. Returns the
+ * context with the service as it is afterwards.
+ */
+export function reconcileSlot<T extends ServiceContext>(before: T, key: SlotKey): T {
+  const { plan, service } = before
+  let context = before
+  for (let count = 0; count < STEPS_MAX; count += 1) {
+    const decision = decide(new SlotFacts(context, key))
+    if (decision?.wakeAtMs !== undefined) plan.requeueAt(service.id, decision.wakeAtMs, key)
+    if (decision === undefined || !apply(plan, decision)) break
+    if (decision.service !== undefined) context = { ...context, service: decision.service }
+  }
+  return context
+}
+
+/** Decides a slot once, for a planner that has chosen it. Returns false if the plan is full. */
+export function chooseSlot(context: ServiceContext, key: SlotKey, choice: Choice): boolean {
+  const decision = decide(new SlotFacts(context, key, choice))
+  return context.plan.fitsAll(() => decision && apply(context.plan, decision))
+}
+
+/** Returns whether the decision has changes, and all of them have been written. */
+export function apply(plan: Plan, decision: Decision): boolean {
+  const { start, stop = [], remove = [] } = decision
+  plan.rules.add(decision.rule)
+  if (!hasChanges(decision)) return false
+  if (!isSeparable(decision) && !maybeWrite(plan, decision)) return false
+  if (start !== undefined) plan.setDesiredState(start, 'running')
+  for (const task of [...stop, ...remove]) {
+    if (isSeparable(decision) && !plan.hasCapacity()) return false
+    plan.setDesiredState(task, stop.includes(task) ? stoppedState(task) : 'remove')
+  }
+  return true
+}
+
+/** Writes the decision's objects, if the whole decision fits. */
+function maybeWrite(plan: Plan, decision: Decision): boolean {
+  const { create, restart, start, stop = [], remove = [], tasks = [], service, record } = decision
+  const created = create ? buildTask(plan, create.source, create) : restart
+  const objects = [created ?? [], tasks, service ?? [], record ?? []].flat()
+  const changes = stop.length + remove.length + Number(start !== undefined)
+  if (!plan.hasCapacityFor(objects, changes)) return false
+  if (service !== undefined) plan.put('services', service)
+  if (record !== undefined) plan.put('slotVolumes', record)
+  for (const task of tasks) plan.put('tasks', task)
+  if (created !== undefined) plan.createTasks(created, copiesOf(plan, created, create?.alsoIn))
+  return true
+}
+
+/** Copying the first task of a large service is much faster than building each one. */
+function copiesOf(plan: Plan, first: Task, numbers: readonly number[] = []): Task[] {
+  if (numbers.length === 0) return []
+  const { partition } = first
+  return newIdentifiers(plan.context.random, numbers.length).map((id, position) => {
+    const task = { ...first, id, slot: at(numbers, position) }
+    if (partition !== undefined) task.partition = { ...partition, leaseId: id }
+    if (first.site !== undefined) setSite(plan, task)
+    return task
+  })
+}
+
+function stoppedState({ jobIteration, status }: Task): 'complete' | 'shutdown' {
+  return jobIteration !== undefined && status.state === 'complete' ? 'complete' : 'shutdown'
+}

@@ -1,0 +1,64 @@
+/** What the rule table (`rules.ts`) is asked, and what it answers. */
+import type { ReplicaMove } from '../../store/tables/rebalance-status.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { TaskSeed } from '../orchestrator/slots.ts'
+
+interface ChoiceDetails {
+  /** `others` are more empty slots, which get the same task. */
+  readonly fill: { readonly others: readonly number[] }
+  readonly 'scale-down': unknown
+  readonly evict: { readonly task: Task; readonly reason: string }
+  readonly update: unknown
+  readonly 'make-room': unknown
+  readonly 'force-handover': unknown
+  readonly rebalance: { readonly move: ReplicaMove }
+}
+
+export type ChoiceOf<T extends keyof ChoiceDetails> = {
+  [K in T]: { readonly type: K } & ChoiceDetails[K]
+}[T]
+
+/** What a slot has been chosen for, by a planner that compares it with other slots. */
+export type Choice = ChoiceOf<keyof ChoiceDetails>
+
+export interface NewTask extends TaskSeed {
+  /** The service, with the spec that the task gets. */
+  readonly source: Service
+  /** More slots that get the same task, as many as fit in the transaction. */
+  readonly alsoIn?: readonly number[]
+}
+
+/**
+ * The changes that a rule asks for. They are written in one transaction. Only a step that does
+ * nothing but stop or remove tasks may be split, in the order of its lists.
+ */
+export interface Step {
+  readonly create?: NewTask | undefined
+  /** The successor that a node should have created by itself. */
+  readonly restart?: Task
+  readonly start?: Task | undefined
+  readonly stop?: readonly Task[]
+  /** Tasks that are stopped, and then deleted from the history. */
+  readonly remove?: readonly Task[]
+  /** New versions of the slot's tasks, its service and the record of its volumes. */
+  readonly tasks?: readonly Task[]
+  readonly service?: Service | undefined
+  readonly record?: SlotVolumes | undefined
+  /** The monotonic time at which the slot must be decided again, even if nothing changes. */
+  readonly wakeAtMs?: number | undefined
+}
+
+export interface Decision extends Step {
+  readonly rule: string
+}
+
+export function hasChanges(step: Step): boolean {
+  return !isSeparable(step) || Boolean(step.stop?.length) || Boolean(step.remove?.length)
+}
+
+/** Whether the step does nothing but stop or remove tasks. */
+export function isSeparable({ create, restart, start, tasks, service, record }: Step): boolean {
+  return (create ?? restart ?? start ?? tasks?.[0] ?? service ?? record) === undefined
+}

@@ -1,0 +1,81 @@
+/** The facts about a replica that rebalancing has chosen for another node. */
+import { rebalancesAutomatically } from '../../store/specs/service-labels.ts'
+import type { ReplicaMove } from '../../store/tables/rebalance-status.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { isAllocated } from '../allocator/endpoints.ts'
+import type { Slot } from '../indexes/slot-index.ts'
+import { isDirty } from '../orchestrator/outdated-tasks.ts'
+import type { ServiceContext } from '../orchestrator/service-work.ts'
+import { isServing } from '../orchestrator/slots.ts'
+import { isInProgress } from '../orchestrator/update-progress.ts'
+import { settingsOf } from '../orchestrator/update-settings.ts'
+import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
+import { wouldFit } from '../scheduler/fit-check.ts'
+import { isAtSite } from '../sites/site-slots.ts'
+import { shouldRun } from '../task-state.ts'
+
+export interface Rebalance {
+  readonly fromNodeId: string
+  /** The task that is being replaced, for as long as it is serving. */
+  readonly old: Task | undefined
+  /** The task on the chosen node, unless it has been deleted. */
+  readonly successor: Task | undefined
+  /** Whether the request was withdrawn, or the service is being updated. */
+  readonly isCancelled: boolean
+  /** Until when the successor may be pending. Waiting a while limits the rate of retries. */
+  readonly placeByMs: number
+  /** Whether the successor never ran, or failed within the monitoring period, by its own fault. */
+  readonly hasFailed: boolean
+  /** Whether the old node has capacity for a successor of the task. */
+  readonly fitsOnOldNode: (task: Task) => boolean
+}
+
+export function isRebalanceWanted({ spec, rebalanceRequest }: Service): boolean {
+  return rebalanceRequest !== undefined || rebalancesAutomatically(spec.Labels)
+}
+
+/** Whether the entry of the rebalancing's status still needs attention. */
+export function isOpen({ state }: ReplicaMove): boolean {
+  return state === 'moving' || state === 'returning'
+}
+
+export function findRebalance(context: ServiceContext, slot: Slot): Rebalance | undefined {
+  const { plan, service, observations } = context
+  const { rebalanceStatus: status, specVersion, spec } = service
+  if (status?.state !== 'running') return undefined
+  const move = status.moves.find((each) => each.slot === slot.number && isOpen(each))
+  if (move === undefined) return undefined
+  const { fromNodeId, oldTaskId, newTaskId } = move
+  const old = slot.live.find((task) => task.id === oldTaskId && isServing(plan, task))
+  const successor = plan.get('tasks', newTaskId)
+  const isUpdating =
+    isInProgress(service.updateStatus?.state) ||
+    !isAllocated(service) ||
+    slot.live.some((task) => isDirty(plan, service, task))
+  // The leader has not observed a task that this plan has created.
+  const sinceMs = plan.store.get('tasks', newTaskId) && observations.firstSeenMs(newTaskId)
+  return {
+    fromNodeId,
+    old,
+    successor,
+    isCancelled: isUpdating || !isRebalanceWanted(service),
+    placeByMs: (sinceMs ?? plan.context.nowMs) + settingsOf(spec.UpdateConfig).monitorMs,
+    hasFailed: move.state === 'returning' || (!!successor && hasFailed(context, successor)),
+    fitsOnOldNode(task) {
+      const next = { ...task, specVersion, spec: spec.TaskTemplate, nodeId: fromNodeId }
+      const stopping = slot.tasks.filter((other) => !shouldRun(other))
+      return wouldFit(plan, service, next, stopping)
+    },
+  }
+}
+
+function hasFailed({ plan, service: { spec }, observations }: ServiceContext, task: Task): boolean {
+  if (task.status.state !== 'failed' && task.status.state !== 'rejected') return false
+  const node = plan.get('nodes', task.nodeId)
+  const constraints = spec.TaskTemplate.Placement?.Constraints
+  if (node === undefined || !meetsConstraintExpressions(constraints, node)) return false
+  if (!isAtSite(node, task.site)) return false
+  const runningMs = observations.runningSinceMs(task.id) ?? Infinity
+  return observations.endedAtMs(task.id) - runningMs <= settingsOf(spec.UpdateConfig).monitorMs
+}

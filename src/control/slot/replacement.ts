@@ -1,0 +1,133 @@
+/**
+ * There is one way to replace a task, whatever the cause:
+ *
+ *   prepare ─► copy the data ─► hand over ─► monitor ─► finish
+ *      └───────── drop ◄───────────┘            └─────► undo
+ *
+ * This module begins a replacement, and finds the one that is under way. The rules (`rules.ts`)
+ * advance it. Its state is derived from the tasks, so a new leader continues where the last
+ * stopped.
+ */
+import { awaitsHandover } from '../../store/specs/task-handover.ts'
+import { compareTaskStates, isTerminal, type Task } from '../../store/tables/tasks.ts'
+import { isUnassigned } from '../task-state.ts'
+import type { NewTask, Step } from './decision.ts'
+import type { SlotFacts } from './facts.ts'
+
+type Order =
+  /** The old task runs until the successor can start without the network. */
+  | 'prepare-first'
+  /** The old task runs until the successor does. */
+  | 'start-first'
+  /** The old task stops now, and the successor starts once it has stopped. */
+  | 'stop-first'
+  /** The old task stops now, and the successor does not wait for that. */
+  | 'at-once'
+
+/** By default, the successor gets the slot's spec, and the scheduler chooses its node. */
+interface Options extends Partial<NewTask> {
+  /** More tasks that stop now. */
+  readonly stop?: readonly Task[]
+}
+
+/** Creates the successor of `old`. */
+export function replace(slot: SlotFacts, old: Task, order: Order, options: Options = {}): Step {
+  const { stop = [], ...fields } = options
+  const keepsOld = order === 'prepare-first' || order === 'start-first'
+  const create: NewTask = {
+    source: slot.service,
+    number: slot.number,
+    nodeId: slot.nodeId,
+    desiredState: order === 'prepare-first' || order === 'stop-first' ? 'ready' : 'running',
+    predecessor: old,
+    handover: order === 'prepare-first' && slot.hasHandovers ? {} : undefined,
+    ...fields,
+  }
+  const stopped = slot.tasks.filter((task) => (task === old ? !keepsOld : stop.includes(task)))
+  return { create, stop: stopped }
+}
+
+/**
+ * Replaces a task that cannot stay where it is, with the spec that it may run outside an update.
+ */
+export function relocate(slot: SlotFacts, old: Task, order: Order, failures = 0): Step | undefined {
+  const source = slot.successorSource(old)
+  return source && replace(slot, old, order, { source, attempt: old.attempt + failures })
+}
+
+/** Gives the slot a new attempt at the update, while `old` keeps running. */
+export function prepareUpdate(slot: SlotFacts, old: Task): Step {
+  return replace(slot, old, 'prepare-first', { mayBeCanary: true, stop: slot.live })
+}
+
+/** Returns the task that should keep running while its successor is prepared, if any. */
+export function taskToKeep(slot: SlotFacts, candidates: readonly Task[]): Task | undefined {
+  if (!slot.downloadsFirst) return undefined
+  const usable = candidates.filter((task) => !slot.isLost(task) && runsUnaided(task))
+  return usable.findLast(({ status }) => status.state === 'running') ?? usable.at(-1)
+}
+
+/** Whether the task is running, or its node is about to start or restart it. */
+function runsUnaided({ desiredState, status: { state, err }, restartDelay }: Task): boolean {
+  if (desiredState !== 'running' || state === 'rejected') return false
+  if (compareTaskStates(state, 'starting') >= 0) return true
+  return err === undefined && (state === 'ready' || restartDelay !== undefined)
+}
+
+/** A replacement that has not reached its handover, and can still be dropped at no cost. */
+export interface Preparation {
+  readonly cause: 'update' | 'rebalance'
+  readonly successor: Task
+  /** The task that runs meanwhile. Undefined if none is worth keeping. */
+  readonly old: Task | undefined
+  /** Whether the successor is no longer wanted, or can never take over. */
+  readonly isPointless: boolean
+  /** Whether it has got as far as it may without the handover. */
+  readonly isReady: boolean
+}
+
+export function findPreparation(slot: SlotFacts): Preparation | undefined {
+  const { rebalance, live } = slot
+  if (rebalance?.old !== undefined) {
+    const { old, isCancelled, hasFailed, placeByMs } = rebalance
+    const successor = live.findLast((task) => task !== old)
+    if (successor === undefined) return undefined
+    const isPointless =
+      isCancelled ||
+      hasFailed ||
+      successor.id !== rebalance.successor?.id ||
+      isTerminal(successor.status.state) ||
+      slot.isLost(successor) ||
+      (isUnassigned(successor) && placeByMs <= slot.nowMs)
+    return { cause: 'rebalance', successor, old, isPointless, isReady: isReady(successor) }
+  }
+  const successor = live.find(awaitsHandover)
+  if (successor === undefined) return undefined
+  const others = live.filter((task) => task !== successor)
+  const [old, isPointless] = [taskToKeep(slot, others), isPointlessUpdate(slot, successor, others)]
+  return { cause: 'update', successor, old, isPointless, isReady: isReady(successor) }
+}
+
+function isReady({ status, desiredState }: Task): boolean {
+  return !isTerminal(status.state) && compareTaskStates(status.state, desiredState) >= 0
+}
+
+function isPointlessUpdate(slot: SlotFacts, successor: Task, others: readonly Task[]): boolean {
+  if (others.length === 0) return false
+  if (slot.isLost(successor) || slot.isOutdated(successor)) return true
+  if (slot.service.updateStatus?.state.endsWith('paused') === true) return true
+  const present = others.filter((task) => !slot.isLost(task))
+  if (present.length === 0) return isUnassigned(successor) || isTerminal(successor.status.state)
+  return present.some((task) => !slot.isOutdated(task))
+}
+
+/**
+ * Stops the old tasks and starts their successor in one transaction, so a node that is cut off has
+ * seen both changes or neither. Tasks on lost nodes are left to the rules about those.
+ */
+export function handOver(slot: SlotFacts, successor: Task): Step {
+  return {
+    stop: slot.live.filter((task) => task !== successor && !slot.isLost(task)),
+    start: awaitsHandover(successor) ? successor : undefined,
+  }
+}

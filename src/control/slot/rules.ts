@@ -1,0 +1,482 @@
+/**
+ * Everything that the leader does to a slot. A rule is a pure function of the slot's facts
+ * (`facts.ts`). It returns undefined if it does not apply, and otherwise a step (`decision.ts`).
+ *
+ * The first rule that changes something or holds the slot wins, and the slot is then decided again.
+ * A rule that waits for a time lets the later rules act meanwhile.
+ */
+import { isInterrupted, isUnenforceable, shouldRestart } from '../../store/specs/restart-policy.ts'
+import { awaitsHandover, isTakingOver } from '../../store/specs/task-handover.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
+import { isSingle } from '../leases/lease-granter.ts'
+import { isOnTrial } from '../orchestrator/canaries.ts'
+import { reloaded } from '../orchestrator/config-reload.ts'
+import { finishedTask, isOccupied } from '../orchestrator/slots.ts'
+import { settingsOf } from '../orchestrator/update-settings.ts'
+import { isStandby, isUnassigned, shouldRun } from '../task-state.ts'
+import type { Choice, ChoiceOf, Step } from './decision.ts'
+import { isRejected, type SlotFacts } from './facts.ts'
+import {
+  findPreparation,
+  handOver,
+  prepareUpdate,
+  relocate,
+  replace,
+  taskToKeep,
+} from './replacement.ts'
+
+type Rule = (slot: SlotFacts) => Step | undefined
+
+type ChosenRules = {
+  readonly [T in Choice['type']]: (slot: SlotFacts, choice: ChoiceOf<T>) => Step | undefined
+}
+
+/** The restart policy does not apply to a successor that was never told to start. */
+const RETRY_DELAY_MS = 5_000
+
+/** Leaves the slot as it is, and skips the later rules. */
+const HOLD: Step = {}
+
+/** The rules for a slot that a planner has chosen from among others. */
+export const CHOSEN_RULES: ChosenRules = {
+  /** The service lacks replicas, so an empty slot gets a task. */
+  fill: ({ storedService: source, number }, { others }) => ({
+    create: { source, number, nodeId: '', desiredState: 'running', alsoIn: others },
+  }),
+
+  /** The service has too many replicas, so the slot is removed with its standby and its history. */
+  'scale-down': removeAll,
+
+  /**
+   * The task's node no longer meets the constraints or has too few resources, so the task stops.
+   */
+  evict: (slot, { task, reason }) => evict(slot, task, reason),
+
+  /**
+   * It is the slot's turn in a rolling update. If only configs have changed and the service reloads
+   * them, no task is replaced. With `start-first`, or if the data has to move, the old task keeps
+   * running. With `stop-first`, it runs while its successor is prepared, unless it is not running
+   * anyway or the service has `skein.download-first=off`.
+   */
+  update(slot) {
+    const { outdated = [] } = slot.update ?? {}
+    const old = outdated.at(-1)
+    if (old === undefined) return undefined
+    if (outdated.every((task) => slot.canReload(task)))
+      return { tasks: outdated.map((task) => reloaded(slot.service, task)) }
+    const isPlaced = outdated.some((task) => !isUnassigned(task) && !slot.isLost(task))
+    const mayBeCanary = true
+    if (outdated.some((task) => slot.runsDuringMove(task))) {
+      const step = replace(slot, old, 'start-first', { mayBeCanary })
+      return { ...step, stop: outdated.filter(isUnassigned) }
+    }
+    if (isPlaced && slot.updateOrder === 'start-first')
+      return replace(slot, old, 'start-first', { mayBeCanary })
+    const kept = taskToKeep(slot, outdated)
+    if (kept !== undefined) return prepareUpdate(slot, kept)
+    return replace(slot, old, isPlaced ? 'stop-first' : 'at-once', { mayBeCanary, stop: outdated })
+  },
+
+  /** The new task needs the old task's resources, so the update continues as `stop-first`. */
+  'make-room': makeRoom,
+
+  /**
+   * A successor that cannot be prepared while the old task has its address or host port takes over
+   * anyway. So does one that is ready after an earlier attempt failed, once it is the slot's turn.
+   */
+  'force-handover'(slot) {
+    const successor = slot.live.find(awaitsHandover)
+    return successor && handOver(slot, successor)
+  },
+
+  /** A successor is created on the node that rebalancing has chosen, in the update order. */
+  rebalance(slot, { move: { oldTaskId, newTaskId: id, toNodeId: nodeId } }) {
+    const old = slot.live.find((task) => task.id === oldTaskId)
+    const { order } = settingsOf(slot.service.spec.UpdateConfig)
+    const first = order === 'start-first' ? order : 'prepare-first'
+    return old && replace(slot, old, first, { id, nodeId })
+  },
+}
+
+/** The rules that are tried, in this order, whenever something about a slot has changed. */
+export const RULES: Readonly<Record<string, Rule>> = {
+  /** A service that was restored from a backup runs nothing until a user resumes it. */
+  'await-resume': (slot) => (slot.isOnHold ? HOLD : undefined),
+
+  /** A slot is removed with the node of a global service, or when its site no longer runs it. */
+  'remove-slot': (slot) => (slot.hasPlace ? undefined : removeAll(slot)),
+
+  /** Adding or removing `skein.replicas-per-site` relabels the tasks, and restarts none of them. */
+  'mark-site'(slot) {
+    if (slot.service.siteSlots === undefined) return undefined
+    const { site } = slot
+    const tasks = slot.all.filter((task) => shouldRun(task) && task.site !== site)
+    return write(tasks.map(({ site: _site, ...task }) => (site ? { ...task, site } : task)))
+  },
+
+  /** A task whose node is no longer at the slot's site is evicted. */
+  'leave-site'(slot) {
+    if (slot.site === undefined) return undefined
+    const task = slot.live.find(
+      (each) => !isUnassigned(each) && !slot.isLost(each) && !slot.isAtSite(each),
+    )
+    return task && evict(slot, task, `assigned node is no longer at site ${slot.site}`)
+  },
+
+  /** When a job is run again, the tasks of its earlier runs stop. */
+  'end-earlier-run'({ earlierRuns, isBetweenRuns }) {
+    const live = earlierRuns.filter(shouldRun)
+    if (isBetweenRuns) return stop(live)
+    const remove = earlierRuns.filter((task) => !hasEnded(task))
+    return remove.length > 0 ? { remove } : stop(live)
+  },
+
+  /** A job's slot runs nothing more once a task has completed, or between two scheduled runs. */
+  'end-run'({ isJob, isBetweenRuns, tasks, live }) {
+    const isCompleted = isJob && tasks.some(({ status }) => status.state === 'complete')
+    return isCompleted || isBetweenRuns ? { stop: live } : undefined
+  },
+
+  /**
+   * A slot that misses an update, because its node is down or paused or its site waits for a
+   * dependency, keeps its last task as a fallback.
+   */
+  'mark-fallback'({ lateness }) {
+    return lateness?.missed && { tasks: [{ ...lateness.missed, lateSince: lateness.index }] }
+  },
+
+  /** The fallback is given up once a newer task has passed its monitoring period. */
+  'forget-fallback'({ lateness }) {
+    const { obsolete = [], provenAtMs } = lateness ?? {}
+    return write(obsolete.map(({ lateSince: _lateSince, ...task }) => task)) ?? waitFor(provenAtMs)
+  },
+
+  /**
+   * If a late update fails, the update is paused for the other late slots, and this one returns to
+   * the spec of its fallback. The failure action `continue` turns this off.
+   */
+  'undo-late-update'(slot) {
+    const { failure, index: lateSince = 0 } = slot.lateness ?? {}
+    if (failure === undefined) return undefined
+    const { fallback, source, paused: service } = failure
+    const others = slot.live.filter((task) => task !== fallback)
+    if (shouldRun(fallback)) return { service, tasks: [{ ...fallback, lateSince }], stop: others }
+    if (source === undefined) return service && { service }
+    return {
+      service,
+      ...replace(slot, fallback, 'stop-first', { source, lateSince, stop: others }),
+    }
+  },
+
+  /**
+   * Outside the canaries, a pending task with a spec that has not been promoted is dropped. So is
+   * any such task if another task of the slot runs the promoted spec.
+   */
+  'drop-unpromoted'(slot) {
+    if (!slot.awaitsPromotion) return undefined
+    const isServed = slot.live.some((task) => slot.isServing(task) && !slot.isOutdated(task))
+    const isUnwanted = (task: Task): boolean =>
+      isUnassigned(task)
+        ? slot.isOutdated(task) || isOnTrial(slot.storedService, task)
+        : isServed && slot.isOutdated(task)
+    return stop(slot.live.filter(isUnwanted))
+  },
+
+  /**
+   * A global task stops if its node is drained or no longer meets the constraints. If the node is
+   * down, the task stays, and is never replaced elsewhere.
+   */
+  'leave-node'(slot) {
+    if (slot.ownNode?.isEligible !== false) return undefined
+    return { stop: slot.live.filter((task) => !slot.maySurviveOutage(task)) }
+  },
+
+  /** An eligible node that is ready and not paused gets a task of a global service or job. */
+  'fill-node'(slot) {
+    const { nodeId, storedService: source } = slot
+    if (nodeId === '' || (slot.isJob ? slot.tasks.length > 0 : isOccupied(slot))) return undefined
+    const { isOpen, isCanary: mayBeCanary = false } = slot.ownNode ?? {}
+    const create = { source, number: 0, nodeId, desiredState: 'running', mayBeCanary } as const
+    return isOpen ? { create } : undefined
+  },
+
+  /** Once the first copy of a move has finished, the tasks stop so that the rest can be copied. */
+  'stop-for-final-copy'(slot) {
+    const users = slot.live.filter((task) => task.spec.ContainerSpec.Mounts && !isUnassigned(task))
+    if (users.length === 0 || !slot.data.awaitsFinalCopy) return undefined
+    return stop(users.filter((task) => !slot.maySurviveOutage(task)))
+  },
+
+  /**
+   * If a node returns with its task before a successor has been placed, the successor is dropped.
+   */
+  'drop-unneeded': (slot) => stop(slot.live.filter((task) => slot.isUnneededSuccessor(task))),
+
+  /**
+   * The slot is left to its pair while the standby may take over from a lost or drained primary.
+   */
+  'await-pair': (slot) => (slot.isHeldByPair ? HOLD : undefined),
+
+  /**
+   * A successor that is still being prepared is dropped if its node is lost, its spec is outdated,
+   * or the cause of the replacement has ended. In a rebalancing, that also happens if it fails, or
+   * cannot be placed within the monitoring period. The old task keeps running.
+   */
+  'drop-successor'(slot) {
+    const preparation = findPreparation(slot)
+    if (preparation?.isPointless === true) return { stop: [preparation.successor] }
+    const { old, successor, placeByMs } = slot.rebalance ?? {}
+    if (successor === undefined || !isUnassigned(successor)) return undefined
+    // An empty slot must not be left waiting for one particular node.
+    return old === undefined ? { stop: [successor] } : waitFor(placeByMs)
+  },
+
+  /**
+   * The old task stops and the successor starts as soon as the successor is ready, or the old task
+   * is not running anyway. After a failed attempt, the slot first waits for a new turn, or all
+   * replicas would stop together when a registry comes back.
+   */
+  'hand-over'(slot) {
+    const preparation = findPreparation(slot)
+    if (preparation === undefined) return undefined
+    const { cause, successor, old, isReady } = preparation
+    const awaitsTurn = cause === 'update' && slot.hasFailedUpdate
+    return old === undefined || (isReady && !awaitsTurn) ? handOver(slot, successor) : undefined
+  },
+
+  /** A successor that could not be prepared is replaced after 5 seconds. The old task runs on. */
+  'retry-successor'(slot) {
+    const { successor, old } = findPreparation(slot) ?? {}
+    if (successor === undefined || old === undefined || !hasEnded(successor)) return undefined
+    return waitUntil(slot, slot.endedAtMs(successor) + RETRY_DELAY_MS) ?? prepareUpdate(slot, old)
+  },
+
+  /** The two tasks of a rebalancing are not duplicates, and are left alone until the handover. */
+  'await-rebalance': (slot) => (findPreparation(slot)?.cause === 'rebalance' ? HOLD : undefined),
+
+  /**
+   * A replica that fails within the monitoring period after a rebalancing returns to its old node,
+   * if that has capacity. If the old node then refuses it, any node will do.
+   */
+  'undo-rebalance'(slot) {
+    const { rebalance } = slot
+    const last = slot.live.at(-1) ?? slot.tasks.at(-1)
+    if (rebalance?.hasFailed !== true || rebalance.old || last === undefined) return undefined
+    const { fromNodeId: nodeId } = rebalance
+    if (last.nodeId === nodeId)
+      return isUnplaced(last) ? write([{ ...last, nodeId: '' }]) : undefined
+    if (last.nodeId === '' || !rebalance.fitsOnOldNode(last)) return undefined
+    return replace(slot, last, 'stop-first', { nodeId, stop: slot.live })
+  },
+
+  /**
+   * If a paused `start-first` update has left a failing task beside the old one, and the old one
+   * has to leave its node, the failing task stops, so that the slot gets a successor that works.
+   */
+  'drop-failed-update'(slot) {
+    const { live } = slot
+    const old = live.length > 1 ? live.findLast((task) => slot.isOutdated(task)) : undefined
+    if (old === undefined || !slot.isLost(old) || slot.nodeId !== '') return undefined
+    if ((slot.successorSource(old) ?? slot.service) === slot.service) return undefined
+    // While the old task stays, a new one may be on trial because the earlier spec was rejected.
+    const canWait = slot.maySurviveOutage(old) || slot.runsDuringMove(old)
+    const isPromising = (task: Task): boolean =>
+      canWait && !hasEnded(task) && task.restartDelay === undefined && !slot.isLost(task)
+    return stop(later(slot, old).filter((task) => !isPromising(task) && !slot.isServing(task)))
+  },
+
+  /**
+   * On a drained node, a task that takes its volumes along keeps running during their first copy.
+   * Its successor is pending until they have moved.
+   */
+  'replace-with-data'(slot) {
+    const old = slot.newest('moving')
+    if (old === undefined || slot.live.some(({ nodeId }) => nodeId !== old.nodeId)) return undefined
+    return relocate(slot, old, 'start-first')
+  },
+
+  /** A task on a node that is down gets a successor, but is kept, because the node may return. */
+  'replace-unreachable'(slot) {
+    const old = slot.newest('unreachable')
+    return old && relocate(slot, old, 'start-first')
+  },
+
+  /** It is given up once a successor runs, or when the lease of a `single` task has run out. */
+  'stop-unreachable'(slot) {
+    const replaced = slot.withRole('unreachable').filter((task) => task !== slot.live.at(-1))
+    const dueMs = (task: Task): number => {
+      if (later(slot, task).some((other) => slot.isServing(other))) return -Infinity
+      return isSingle(task) ? slot.leaseEndMs(task) : Infinity
+    }
+    const [first] = replaced.toSorted((a, b) => dueMs(a) - dueMs(b))
+    if (first === undefined || dueMs(first) === Infinity) return undefined
+    return waitUntil(slot, dueMs(first)) ?? { stop: [first] }
+  },
+
+  /**
+   * Any other task on a drained, down or removed node stops now. It is replaced unless the slot has
+   * a newer task, or it has ended and the restart policy allows no successor.
+   */
+  'replace-lost'(slot) {
+    const [old] = slot.withRole('lost')
+    if (old === undefined) return undefined
+    if (old !== slot.newest('lost') || (hasEnded(old) && !shouldRestart(old)))
+      return { stop: [old] }
+    return relocate(slot, old, 'at-once', Number(hasEnded(old) && !isInterrupted(old)))
+  },
+
+  /** A task that has ended is not replaced if its restart policy allows no further attempt. */
+  finish: (slot) => stop(slot.withRole('ended').filter((task) => !shouldRestart(task))),
+
+  /**
+   * Nodes restart their own tasks. If one has not done so 15 seconds after the restart delay, the
+   * leader restarts the task there. A rejected task is replaced on any node after the delay.
+   */
+  restart(slot) {
+    const dueMs = (task: Task): number => slot.restartAtMs(task)
+    const [old] = slot.withRole('ended').toSorted((a, b) => dueMs(a) - dueMs(b))
+    if (old === undefined) return undefined
+    if (dueMs(old) > slot.nowMs) return waitFor(dueMs(old))
+    if (old !== slot.newest('ended')) return { stop: [old] }
+    if (isRejected(old)) return relocate(slot, old, 'at-once', Number(!isUnenforceable(old)))
+    const restart = slot.restartOf(old)
+    return { ...(restart && { restart }), stop: [old] }
+  },
+
+  /**
+   * A task whose node has lost its volumes is replaced if another node has a usable copy, after a
+   * minute or the failover delay, whichever is longer. A ready standby takes over instead.
+   */
+  'replace-without-data'(slot) {
+    const old = slot.newest('active')
+    const missing = old?.spec.ContainerSpec.Mounts && slot.data.missingFor(old)
+    if (old === undefined || missing === undefined || slot.hasReadyStandby) return undefined
+    if (missing.type === 'wait') return waitFor(missing.untilMs)
+    const step = relocate(slot, old, 'at-once')
+    return step && { ...step, record: missing.record }
+  },
+
+  /**
+   * After `stop-first`, a successor starts when the older tasks have stopped, or after a minute.
+   */
+  start(slot) {
+    const task = slot.withRole('active').find(({ desiredState }) => desiredState === 'ready')
+    if (task === undefined) return undefined
+    const older = slot.tasks.slice(0, slot.tasks.indexOf(task))
+    const isClear = older.every((other) => slot.hasStopped(other))
+    return (isClear ? undefined : waitUntil(slot, slot.startByMs(task))) ?? { start: task }
+  },
+
+  /**
+   * A replica without local data that has waited 15 seconds for a device is replaced if another
+   * node could run it. Otherwise it stays, so that it can start without a leader.
+   */
+  'replace-without-device'(slot) {
+    const old = slot.newest('active')
+    const dueMs = old?.desiredState === 'running' ? slot.deviceDueMs(old) : undefined
+    if (old === undefined || dueMs === undefined || slot.hasReadyStandby) return undefined
+    return waitUntil(slot, dueMs) ?? relocate(slot, old, 'at-once')
+  },
+
+  /**
+   * Outdated tasks stop once their successor is running or is only waiting for them. Their node may
+   * have restarted them just before the handover, or may have returned.
+   */
+  'stop-outdated'(slot) {
+    if (slot.live.length < 2 || slot.live.some(awaitsHandover)) return undefined
+    const { outdated = [], upToDate = [] } = slot.update ?? {}
+    if (upToDate.some((task) => task.status.state === 'running' || task.desiredState === 'ready'))
+      return stop(outdated)
+    const isWaiting = (task: Task): boolean =>
+      isTakingOver(task) && task.status.state === 'ready' && !slot.isOutdated(task)
+    const present = slot.live.filter((task) => !slot.isLost(task))
+    if (present.some(isWaiting)) return stop(present.filter((task) => slot.isOutdated(task)))
+    const isInTheWay = (old: Task): boolean =>
+      !slot.isLost(old) && upToDate.some((task) => slot.data.needsVolumeOf(task, old))
+    return slot.updateOrder === 'stop-first' && outdated.some(isInTheWay)
+      ? makeRoom(slot)
+      : undefined
+  },
+
+  /** Of several tasks that compete for a `single` lease, one is kept, even if it is outdated. */
+  'stop-lease-rivals'(slot) {
+    if (slot.live.length < 2) return undefined
+    const rivals = slot.live.filter((task) => isSingle(task) && task.desiredState === 'running')
+    return stop(allButOne(rivals.filter((task) => !slot.isLost(task))))
+  },
+
+  /**
+   * Of several tasks with the current spec, the newest that is running is kept, or else the newest.
+   * While an update is paused, that goes for each earlier spec too.
+   */
+  'stop-duplicates'(slot) {
+    if (slot.live.length < 2) return undefined
+    const isPaused = slot.service.updateStatus?.state === 'paused'
+    const versionOf = (task: Task): number | string => {
+      if (slot.isJob || !slot.isOutdated(task)) return 'current'
+      return isPaused ? task.specVersion : task.id
+    }
+    const present = slot.live.filter((task) => !slot.isLost(task))
+    return stop([...Map.groupBy(present, versionOf).values()].flatMap(allButOne))
+  },
+}
+
+/** The tasks that keep the slot occupied go last, so that a later pass resumes the removal. */
+function removeAll(slot: SlotFacts): Step {
+  const kept = slot.all.filter(({ desiredState }) => desiredState !== 'remove')
+  const rank = (task: Task): number =>
+    Number(task === finishedTask(slot) || (shouldRun(task) && !isStandby(task)))
+  return { remove: kept.toSorted((a, b) => rank(a) - rank(b)) }
+}
+
+/**
+ * An evicted task counts as rejected, so its slot is free at once. That would release the lease of
+ * a `single` task too early, and the final copy of a move must wait for the task's real end.
+ */
+function evict(slot: SlotFacts, task: Task, reason: string): Step | undefined {
+  const move = slot.data.moveOf(task)
+  if (move?.isCopying === true) return undefined
+  const keepsStatus = hasEnded(task) || isSingle(task) || move !== undefined
+  return { tasks: keepsStatus ? [] : [slot.rejected(task, reason)], stop: [task] }
+}
+
+function makeRoom(slot: SlotFacts): Step | undefined {
+  const { outdated = [] } = slot.update ?? {}
+  const kept = taskToKeep(slot, outdated)
+  return kept === undefined ? stop(outdated) : prepareUpdate(slot, kept)
+}
+
+function allButOne(tasks: readonly Task[]): Task[] {
+  const kept = tasks.findLast(({ status }) => status.state === 'running') ?? tasks.at(-1)
+  return tasks.filter((task) => task !== kept)
+}
+
+/** Returns the tasks that should run and are newer than `task`. */
+function later({ live }: SlotFacts, task: Task): readonly Task[] {
+  return live.slice(live.indexOf(task) + 1)
+}
+
+function hasEnded({ status }: Task): boolean {
+  return isTerminal(status.state)
+}
+
+function isUnplaced(task: Task): boolean {
+  return isUnassigned(task) && task.status.err !== undefined
+}
+
+function stop(tasks: readonly Task[]): Step | undefined {
+  return tasks.length > 0 ? { stop: tasks } : undefined
+}
+
+function write(tasks: readonly Task[]): Step | undefined {
+  return tasks.length > 0 ? { tasks } : undefined
+}
+
+function waitFor(wakeAtMs: number | undefined): Step | undefined {
+  return wakeAtMs === undefined ? undefined : { wakeAtMs }
+}
+
+/** Returns undefined once the time has come. */
+function waitUntil({ nowMs }: SlotFacts, atMs: number): Step | undefined {
+  return atMs > nowMs ? { wakeAtMs: atMs } : undefined
+}

@@ -1,0 +1,51 @@
+/** The facts about a slot's part in a rolling update. */
+import { isTakingOver } from '../../store/specs/task-handover.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { Slot } from '../indexes/slot-index.ts'
+import { awaitsItsNode, isOutOfReach } from '../orchestrator/late-slots.ts'
+import { belongsToUpdate, isDirty } from '../orchestrator/outdated-tasks.ts'
+import type { ServiceContext } from '../orchestrator/service-work.ts'
+import { finishedTask } from '../orchestrator/slots.ts'
+import type { Plan } from '../plan.ts'
+import { awaitsDependency } from '../sites/site-dependencies.ts'
+
+/** The tasks that occupy the slot, and that the update may replace. */
+export interface SlotUpdate {
+  readonly outdated: readonly Task[]
+  readonly upToDate: readonly Task[]
+}
+
+/** Returns undefined if the slot is empty, or must first wait for a dependency or its node. */
+export function findUpdate(context: ServiceContext, slot: Slot): SlotUpdate | undefined {
+  const { plan, service } = context
+  if (slot.tasks.length === 0 || isOutOfUpdate(context, slot)) return undefined
+  const present = presentTasks(plan, slot)
+  const outdated = present.filter((task) => isDirty(plan, service, task))
+  return { outdated, upToDate: present.filter((task) => !outdated.includes(task)) }
+}
+
+function isOutOfUpdate({ plan, service }: ServiceContext, slot: Slot): boolean {
+  if (awaitsDependency(plan.store, service, slot.number)) return true
+  if (slot.nodeId === '') return awaitsItsNode(plan, service, slot)
+  const node = plan.get('nodes', slot.nodeId)
+  return node?.spec.Availability === 'pause' || node?.status.state === 'down'
+}
+
+export function presentTasks(plan: Plan, slot: Slot): readonly Task[] {
+  const finished = finishedTask(slot)
+  return finished === undefined ? slot.live.filter((task) => !isOutOfReach(plan, task)) : [finished]
+}
+
+/** Whether a task of the current spec failed in this slot and the update continued. */
+export function hasFailed(
+  { plan, service, observations }: ServiceContext,
+  { tasks }: Slot,
+): boolean {
+  // A retry that has been chosen again is awaited like a first attempt.
+  if (tasks.some(isTakingOver)) return false
+  return tasks.some((task) => {
+    const { state } = task.status
+    const isFailure = state === 'failed' || state === 'rejected'
+    return isFailure && belongsToUpdate(plan, service, task) && !observations.isExcused(task.id)
+  })
+}
