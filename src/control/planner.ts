@@ -27,12 +27,10 @@ import { Observations } from './observations.ts'
 import { ServiceSummary } from './orchestrator/service-work.ts'
 import { PASS_LIMITS, type PassLimits } from './pass-limits.ts'
 import { Plan, type LeaseDeadlines, type TaskDecryptor } from './plan.ts'
-import { findEvictions } from './scheduler/constraint-enforcer.ts'
+import { enforceConstraints } from './scheduler/constraint-enforcer.ts'
 import { Scheduler } from './scheduler/scheduler.ts'
 import { planRemovedService, planService, type ServiceResult } from './service-planner.ts'
 import { slotsOfSites } from './sites/site-slots.ts'
-import { chooseSlot } from './slot/apply.ts'
-import type { ChoiceOf } from './slot/decision.ts'
 import { StandbyPlanner } from './standbys/standby-planner.ts'
 import { isPlaced, isReleased } from './task-state.ts'
 import { MovePlanner, mayAffectVolumes } from './volumes/move-planner.ts'
@@ -211,16 +209,8 @@ export class Planner {
     reapNetworks(plan)
     for (const nodeId of nodeIds) {
       const node = plan.get('nodes', nodeId)
-      const evictions = node === undefined ? [] : findEvictions(plan, node)
-      if (evictions.every((choice) => this.#evict(plan, choice))) nodes.delete(nodeId)
+      if (!node || enforceConstraints(plan, this.observations, node)) nodes.delete(nodeId)
     }
-  }
-
-  /** Returns false if the plan is full. The task of a removed service is stopped anyway. */
-  #evict(plan: Plan, choice: ChoiceOf<'evict'>): boolean {
-    const service = plan.get('services', choice.task.serviceId)
-    const { observations } = this
-    return !service || chooseSlot({ plan, service, observations }, slotKeyOf(choice.task), choice)
   }
 
   /** Returns, for each service whose endpoint cannot be allocated, the reason. */

@@ -16,6 +16,11 @@ export function isPending(task: Task): boolean {
   return isUnassigned(task) && shouldRun(task)
 }
 
+/** Whether the scheduler has found no node for the task. */
+export function isUnplaced(task: Task): boolean {
+  return isUnassigned(task) && task.status.err !== undefined
+}
+
 export function isStandby(task: Task): boolean {
   return task.standby !== undefined
 }

@@ -9,6 +9,8 @@ const PIN = 'skein.volumes=pin'
 const MOVE = 'skein.volumes=move'
 const COPY = 'skein.volumes.copy=*/10 * * * * *'
 const PER_SITE = 'skein.replicas-per-site=1'
+const CANARIES_AT_A = 'skein.update.first=node.labels.skein.site==a'
+const NO_DOWNLOAD = 'skein.download-first=off'
 const PER_SLOT = 'c-{{.Task.Slot}}'
 
 function web(fields: Partial<Deployment> = {}): Event {
@@ -384,6 +386,101 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       ['deploy', { name: 'web', replicas: 3 }],
       wait(400),
       ['deploy', { name: 'web', replicas: 3, avoids: 'n2', volume: 'a' }],
+    ],
+  },
+  'a blocked drain is cancelled during an update': {
+    sites: 'a',
+    events: [
+      ['pause', 'n0'],
+      ['deploy', { name: 'db', replicas: 2, labels: ['skein.volumes=move'], volume: 'd' }],
+      ['wait', 1_000],
+      ['update', 'db'],
+      ['drain', 'n1'],
+      ['wait', 1_000],
+      ['activate', 'n1'],
+    ],
+  },
+  'a change of placement supersedes an update': {
+    sites: 'aabb',
+    events: [
+      ['deploy', { name: 'web', replicas: 3 }],
+      ['wait', 5_000],
+      ['update', 'web'],
+      ['spread', 'web'],
+    ],
+  },
+  'a canary loses its node while it is being replaced': {
+    sites: 'aaa',
+    events: [
+      ['pause', 'n0'],
+      ['deploy', { name: 'app', replicas: 4, labels: [CANARIES_AT_A, NO_DOWNLOAD] }],
+      ['wait', 600],
+      ['cut off', 'n3'],
+      ['update', 'app'],
+      ['wait', 70_000],
+    ],
+  },
+  'a second update follows one that excludes a node': {
+    sites: 'aaabb',
+    events: [
+      ['deploy', { name: 'app', labels: [PER_SITE], avoids: 'n1' }],
+      ['deploy', { name: 'app', order: 'start-first', avoids: 'n2' }],
+      ['update', 'app'],
+    ],
+  },
+  'a drain follows a contested takeover': {
+    sites: 'aabb',
+    seed: 76_100,
+    lagMs: 4_000,
+    healing: [2, 40_000],
+    events: [
+      ['pause', 'n0'],
+      [
+        'deploy',
+        {
+          name: 'db',
+          order: 'start-first',
+          labels: [CANARIES_AT_A, PER_SITE, 'skein.volumes.max-copy-age=1m', 'skein.rebalance=on'],
+        },
+      ],
+      [
+        'deploy',
+        {
+          name: 'web',
+          labels: ['skein.standby=5s', 'skein.volumes.max-copy-age=1m', 'skein.rebalance=on'],
+          volume: 'b',
+        },
+      ],
+      [
+        'deploy',
+        {
+          name: 'app',
+          labels: [
+            PER_SITE,
+            'skein.volumes=move',
+            'skein.partition=single:5s',
+            'skein.update.first=node.id==n1',
+            'skein.standby=5s',
+            'skein.volumes.copy=*/20 * * * * *',
+            'skein.schedule.after=db',
+          ],
+          volume: 'a',
+        },
+      ],
+      ['cut off', 20, 6],
+      ['wait', 600],
+      ['split', 14, 6],
+      ['stop restarting', 15, 0],
+      ['kill', 7, 12],
+      ['reserve', 13, 16],
+      ['wait', 20_000],
+      ['heal'],
+      ['split pair', 2],
+      ['drain', 5, 5],
+      ['swap power', 12],
+      ['wait', 20_000],
+      ['swap power', 16],
+      ['wait', 70_000],
     ],
   },
 }

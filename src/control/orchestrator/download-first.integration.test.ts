@@ -348,3 +348,79 @@ test('no task stops for a host port that will not become free', async (t) => {
   ])
     t.like(await changePorts(web(), next), { fewest: 1 })
 })
+
+/** Runs a replica on `n1`, and drains that node while the other one cannot get the image. */
+async function startDrain(spec: ServiceSpec, behaviour: 'wait' | 'reject' = 'wait') {
+  const swarm = new FakeSwarm()
+  await swarm.start(2)
+  swarm.setAvailability('n0', 'pause')
+  const id = swarm.createService(spec)
+  await swarm.settle(12_000, 200)
+  watchHandovers(swarm)
+  swarm.setAvailability('n0', 'active')
+  swarm.behaviours.set(spec.TaskTemplate.ContainerSpec.Image, behaviour)
+  swarm.setAvailability('n1', 'drain')
+  await swarm.settle(20_000, 200)
+  const nodeIds = () => swarm.running(id).map(({ nodeId }) => nodeId)
+  return { swarm, id, nodeIds }
+}
+
+const DRAINED = {
+  'a replica': serviceSpec('web'),
+  'a replica with a host port': serviceSpec('web', 1, HOST_PORT),
+  'a replica with an unprotected volume': withMounts(serviceSpec('web'), volume('data')),
+  'a single replica': serviceSpec('web', 1, SINGLE),
+}
+
+for (const [kind, spec] of Object.entries(DRAINED)) {
+  for (const behaviour of ['wait', 'reject'] as const) {
+    const cause = behaviour === 'wait' ? 'is downloading' : 'rejects'
+    test(`${kind} runs on a drained node while the next one ${cause} its image`, async (t) => {
+      const { swarm, nodeIds } = await startDrain(spec, behaviour)
+      await electAgain(swarm)
+      await swarm.settle(70_000, 500)
+      t.deepEqual(nodeIds(), ['n1'])
+      swarm.behaviours.clear()
+      await swarm.settle(20_000, 200)
+      t.deepEqual(nodeIds(), ['n0'])
+    })
+  }
+}
+
+test('cancelling a drain during the download leaves the old task alone', async (t) => {
+  const { swarm, id } = await startDrain(serviceSpec('web'))
+  const before = swarm.running(id).map((task) => task.id)
+  swarm.setAvailability('n1', 'active')
+  swarm.behaviours.clear()
+  await swarm.settle(2_000, 100)
+  const live = swarm.tasks(id).filter(({ desiredState }) => desiredState !== 'shutdown')
+  t.deepEqual([before.length, live.map((task) => task.id)], [1, before])
+})
+
+test('the successor in a drain does not wait for a task that is slow to stop', async (t) => {
+  const { swarm, id } = await startDrain(serviceSpec('web'))
+  swarm.behaviours.set(swarm.service(id).spec.TaskTemplate.ContainerSpec.Image, 'hang')
+  await swarm.settle(2_000, 100)
+  const running = swarm.tasks(id).filter(({ status }) => status.state === 'running')
+  const states = running.map(({ nodeId, desiredState }) => `${nodeId} ${desiredState}`)
+  t.deepEqual(states.toSorted(), ['n0 running', 'n1 shutdown'])
+})
+
+const NOT_KEPT = {
+  'has nowhere to go': web(),
+  'is pinned to its data': withMounts(
+    serviceSpec('web', 1, { Labels: { 'skein.volumes': 'pin' } }),
+    volume('data'),
+  ),
+  'has the label': serviceSpec('web', 1, { Labels: { 'skein.download-first': 'off' } }),
+  'is global': serviceSpec('web', 1, GLOBAL),
+  'is a job': serviceSpec('web', 1, { Mode: { ReplicatedJob: {} } }),
+}
+
+for (const [kind, spec] of Object.entries(NOT_KEPT)) {
+  test(`a drain stops a task that ${kind} without waiting for a download`, async (t) => {
+    const { swarm, id, nodeIds } = await startDrain(spec)
+    const stopped = swarm.tasks(id).filter(({ status }) => status.state === 'shutdown')
+    t.deepEqual([nodeIds(), stopped.map(({ nodeId }) => nodeId)], [[], ['n1']])
+  })
+}

@@ -12,10 +12,10 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { slotKeyOf, type Slot } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
-import { isUnassigned, shouldRun, withoutStandbys } from '../task-state.ts'
+import { awaitsItsSite } from '../sites/site-state.ts'
+import { shouldRun, withoutStandbys, isUnplaced } from '../task-state.ts'
 import { isDirty } from './outdated-tasks.ts'
 import { isLost, maySurviveOutage } from './slots.ts'
-import { awaitsItsSite } from '../sites/site-state.ts'
 
 /** The most nodes that a message names. */
 const NAMES_MAX = 10
@@ -35,8 +35,7 @@ export function awaitsItsNode(plan: Plan, service: Service, slot: Slot): boolean
   const { tasks, live } = slot
   const isAway = (task: Task): boolean =>
     isOutOfReach(plan, task) || (isFallback(task) && isLost(plan, task))
-  const isStuck = (task: Task): boolean =>
-    isUnassigned(task) && task.status.err !== undefined && !isDirty(plan, service, task)
+  const isStuck = (task: Task): boolean => isUnplaced(task) && !isDirty(plan, service, task)
   return tasks.some(isAway) && live.every((task) => isAway(task) || isStuck(task))
 }
 

@@ -20,15 +20,15 @@
  * The behaviour follows SwarmKit's `manager/orchestrator/update/updater.go`.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { awaitsHandover } from '../../store/specs/task-handover.ts'
+import { awaitsHandover, isTakingOver } from '../../store/specs/task-handover.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { isTerminal, type Task } from '../../store/tables/tasks.ts'
+import { isTerminal, compareTaskStates, type Task } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import type { Slot, SlotKey } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
 import { FitCheck } from '../scheduler/fit-check.ts'
 import { chooseSlot } from '../slot/apply.ts'
-import { hasFailed, presentTasks, findUpdate } from '../slot/update-facts.ts'
+import { presentTasks, findUpdate } from '../slot/update-facts.ts'
 import { isHeldByPair } from '../standbys/pair-state.ts'
 import { isStandby, isUnassigned, shouldRun } from '../task-state.ts'
 import { persistentMounts } from '../volumes/task-volumes.ts'
@@ -41,7 +41,13 @@ import { isJob } from './service-mode.ts'
 import { changedSlots, type ServiceContext, type ServiceWork } from './service-work.ts'
 import { hasStopped, isLost } from './slots.ts'
 import { newTaskContract } from './task-contract.ts'
-import { isUpdateFailure, maybeComplete, maybeEndCanaryPhase, maybeFail } from './update-outcome.ts'
+import {
+  hasFailed,
+  isUpdateFailure,
+  maybeComplete,
+  maybeEndCanaryPhase,
+  maybeFail,
+} from './update-outcome.ts'
 import { UpdateProgress, isInProgress, isPaused, type SlotProgress } from './update-progress.ts'
 import { updateSettings, type UpdateSettings } from './update-settings.ts'
 
@@ -96,11 +102,8 @@ function advance(
   const state = service.updateStatus?.state
   if (isPaused(state)) return
   if (isInProgress(state) && maybeFail(context, update)) return
-  const overdue = retriedSlot(context, unsettled) ?? slotInPortCycle(context, unsettled)
-  if (overdue !== undefined) {
-    chooseSlot(context, overdue.slot.key, { type: 'force-handover' })
-    return
-  }
+  for (const { slot } of dueHandovers(context, unsettled))
+    if (!chooseSlot(context, slot.key, { type: 'hand-over-update' })) return
   // Slots with unassigned tasks do not wait for their turn, because those tasks would otherwise be
   // scheduled with the old spec. They still count until their new tasks run or are stuck.
   const unassigned = unsettled.filter((entry) => entry.state === 'dirty')
@@ -120,14 +123,16 @@ function advance(
     if (!chooseSlot(context, slot.key, { type: 'update' })) return
 }
 
-/** A slot whose successor has failed must be chosen again once a retry has been prepared. */
-function retriedSlot(
-  { settings: { parallelism } }: UpdateContext,
-  slots: readonly SlotProgress[],
-): SlotProgress | undefined {
-  const busy = slots.filter(({ state }) => state === 'busy')
-  if (parallelism > 0 && busy.length >= parallelism) return undefined
-  return slots.find(({ state, upToDate }) => state === 'done' && upToDate.some(isPrepared))
+/**
+ * Returns the slots whose old tasks may stop now. More slots than the parallelism can be prepared,
+ * for example if a registry comes back after their downloads have failed.
+ */
+function dueHandovers(context: UpdateContext, slots: readonly SlotProgress[]): SlotProgress[] {
+  const { parallelism } = context.settings
+  const prepared = slots.filter(({ upToDate }) => upToDate.some(isPrepared))
+  if (prepared.length === 0) return [slotInPortCycle(context, slots) ?? []].flat()
+  const down = slots.filter(({ state, outdated }) => state === 'busy' && outdated.length === 0)
+  return parallelism === 0 ? prepared : prepared.slice(0, Math.max(0, parallelism - down.length))
 }
 
 function isPrepared(task: Task): boolean {
@@ -165,12 +170,25 @@ function recordSlots(
 
 /** Returns undefined if the slot takes no part in the update at the moment. */
 function slotProgress(context: UpdateContext, slot: Slot): SlotProgress | undefined {
-  const tasks = awaitsPromotion(context, slot) ? undefined : findUpdate(context, slot)
+  if (awaitsPromotion(context, slot)) {
+    // A replica that is being replaced counts against the parallelism, also outside the canaries.
+    const isDown = slot.live.length > 0 && slot.live.every((task) => isStarting(context.plan, task))
+    return isDown ? { slot, outdated: [], upToDate: [], state: 'busy' } : undefined
+  }
+  const tasks = findUpdate(context, slot)
   if (tasks === undefined) return undefined
+  // Only a drain prepares a task that is outdated, and the update waits for its handover.
   const isHeld = tasks.outdated.some(
-    (task) => !isUnassigned(task) && isHeldByPair(context.plan, task),
+    (task) => awaitsHandover(task) || (!isUnassigned(task) && isHeldByPair(context.plan, task)),
   )
   return { slot, ...tasks, state: isHeld ? 'busy' : slotState(context, { slot, ...tasks }) }
+}
+
+/** Whether the task is about to run for the first time, and has met no obstacle. */
+function isStarting(plan: Plan, task: Task): boolean {
+  const { state, err } = task.status
+  const isEarly = compareTaskStates(state, 'running') < 0
+  return isEarly && task.attempt === 0 && err === undefined && !isLost(plan, task)
 }
 
 function slotState(
@@ -179,23 +197,25 @@ function slotState(
 ): SlotProgress['state'] {
   if (outdated.length > 0 && upToDate.length === 0) return 'dirty'
   if (hasFailed(context, slot)) return 'done'
-  const { plan, service, observations, settings, fit } = context
+  const { plan, service, fit } = context
   const waiting = upToDate.find((task) => isUnschedulable(plan, slot, task))
   if (waiting !== undefined) {
     plan.requeueOnLoadChange(service.id)
     if (!fit.wouldFit(waiting)) return fit.wouldFit(waiting, outdated) ? 'blocked' : 'stuck'
   }
-  if (outdated.length > 0) return 'busy'
-  for (const task of upToDate) {
-    if (!belongsToUpdate(plan, service, task) || isTerminal(task.status.state)) continue
-    if (task.status.state !== 'running' || isReloading(task)) return 'busy'
-    const readyMs =
-      (observations.runningSinceMs(task.id) ?? observations.startedMs) + settings.delayMs
-    if (readyMs <= plan.context.nowMs) continue
-    plan.requeueAt(service.id, readyMs)
-    return 'busy'
-  }
-  return 'done'
+  return outdated.length > 0 || upToDate.some((task) => isAwaited(context, task)) ? 'busy' : 'done'
+}
+
+/** Whether a new task has yet to run for the update's delay. If it is running, a timer is set. */
+function isAwaited({ plan, service, observations, settings }: UpdateContext, task: Task): boolean {
+  // An update that was superseded by a change of placement may have taken the slot down.
+  if (isTakingOver(task) || task.desiredState === 'ready') return true
+  if (!belongsToUpdate(plan, service, task) || isTerminal(task.status.state)) return false
+  if (task.status.state !== 'running' || isReloading(task)) return true
+  const readyMs =
+    (observations.runningSinceMs(task.id) ?? observations.startedMs) + settings.delayMs
+  if (readyMs > plan.context.nowMs) plan.requeueAt(service.id, readyMs)
+  return readyMs > plan.context.nowMs
 }
 
 /** Whether no node accepted the task and no other task in its slot is about to free resources. */
@@ -265,7 +285,7 @@ function unblockSlot(context: UpdateContext, progress: readonly SlotProgress[]):
   if (!upToDate.some(awaitsHandover)) chooseSlot(context, slot.key, { type: 'make-room' })
   // An address is the only thing that the two tasks of a handover cannot share.
   else if (context.fit.lacksAddress(outdated))
-    chooseSlot(context, slot.key, { type: 'force-handover' })
+    chooseSlot(context, slot.key, { type: 'hand-over-update' })
 }
 
 function beginUpdate(plan: Plan, service: Service): void {

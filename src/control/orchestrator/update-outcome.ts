@@ -1,8 +1,9 @@
 /** Decides when a rolling update (`rolling-update.ts`) has failed or completed. */
+import { isTakingOver } from '../../store/specs/task-handover.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { compareTaskStates, isTerminal, type Task } from '../../store/tables/tasks.ts'
+import type { Slot } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
-import { hasFailed } from '../slot/update-facts.ts'
 import { rollbackSpec } from './autoscaled-count.ts'
 import { maybePromote } from './canary-phase.ts'
 import { isFailedCanary } from './canary-slots.ts'
@@ -69,6 +70,20 @@ export function isUpdateFailure(context: OutcomeContext, task: Task): boolean {
   return (
     runningMs === undefined || observations.endedAtMs(task.id) - runningMs <= settings.monitorMs
   )
+}
+
+/** Whether a task of the current spec failed in this slot and the update continued. */
+export function hasFailed(
+  { plan, service, observations }: ServiceContext,
+  { tasks }: Slot,
+): boolean {
+  // A retry that has been chosen again is awaited like a first attempt.
+  if (tasks.some(isTakingOver)) return false
+  return tasks.some((task) => {
+    const { state } = task.status
+    const isFailure = state === 'failed' || state === 'rejected'
+    return isFailure && belongsToUpdate(plan, service, task) && !observations.isExcused(task.id)
+  })
 }
 
 export function maybeComplete(context: OutcomeContext, update: UpdateProgress): void {

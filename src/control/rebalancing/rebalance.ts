@@ -30,7 +30,7 @@ import { awaitsItsSite } from '../sites/site-state.ts'
 import { reconcileSlot, chooseSlot } from '../slot/apply.ts'
 import { SlotFacts } from '../slot/facts.ts'
 import { isOpen, isRebalanceWanted } from '../slot/rebalance-facts.ts'
-import { isUnassigned, shouldRun } from '../task-state.ts'
+import { isUnassigned, shouldRun, isUnplaced } from '../task-state.ts'
 import { PAIRED_REASON, localDataReason } from './eligibility.ts'
 import { MoveChooser, type ChosenMove } from './move-chooser.ts'
 
@@ -161,10 +161,6 @@ function hasOutdatedTasks({ plan, service }: RunContext, slots: readonly Slot[])
 function mustAwaitUpdate(context: RunContext, slots: readonly Slot[]): boolean {
   if (hasOutdatedTasks(context, slots)) return true
   return isUpdating(context.service) && !slots.some(({ live }) => live.some(isUnplaced))
-}
-
-function isUnplaced(task: Task): boolean {
-  return isUnassigned(task) && task.status.err !== undefined
 }
 
 /** Starts the next batch, or ends the run if there is none. */

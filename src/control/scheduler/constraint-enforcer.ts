@@ -9,19 +9,30 @@
 import { FreeResources } from '../../store/specs/generic-resources.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { holdsResources, type Task } from '../../store/tables/tasks.ts'
+import { isAllocated } from '../allocator/endpoints.ts'
+import { slotKeyOf } from '../indexes/slot-index.ts'
+import type { Observations } from '../observations.ts'
 import { isOnTrial, promotedService, serviceOnNode } from '../orchestrator/canaries.ts'
 import { isDirty } from '../orchestrator/outdated-tasks.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
 import { isInProgress, isPaused } from '../orchestrator/update-progress.ts'
 import type { Plan } from '../plan.ts'
+import { chooseSlot } from '../slot/apply.ts'
 import type { ChoiceOf } from '../slot/decision.ts'
 import { isStandby, isUnassigned, shouldRun } from '../task-state.ts'
 import { meetsConstraintExpressions } from './constraints.ts'
 import { isLeaving } from './handover-placement.ts'
 import { reservationOf, sharesResources } from './node-usage.ts'
 
-/** Returns the tasks that no longer fit on `node`, and why. */
-export function findEvictions(plan: Plan, node: Node): ChoiceOf<'evict'>[] {
+/** Returns false if the plan is full. The tasks of a removed service are stopped anyway. */
+export function enforceConstraints(plan: Plan, observations: Observations, node: Node): boolean {
+  return findEvictions(plan, node).every((choice) => {
+    const service = plan.get('services', choice.task.serviceId)
+    return !service || chooseSlot({ plan, service, observations }, slotKeyOf(choice.task), choice)
+  })
+}
+
+function findEvictions(plan: Plan, node: Node): ChoiceOf<'evict'>[] {
   if (node.spec.Availability !== 'active' || node.status.state === 'down') return []
   const evictions: ChoiceOf<'evict'>[] = []
   const total = node.description.resources
@@ -68,12 +79,14 @@ function isExcluded(plan: Plan, task: Task, node: Node): boolean {
 function isLeftToUpdate(plan: Plan, task: Task, node: Node): boolean {
   const service = plan.get('services', task.serviceId)
   if (service === undefined || isJob(service.spec)) return false
-  const earlier = [task.spec, service.previousSpec?.TaskTemplate]
-  if (!earlier.every((spec) => meetsConstraintExpressions(spec?.Placement?.Constraints, node)))
+  if (!meetsConstraintExpressions(task.spec.Placement?.Constraints, node)) return false
+  if (service.specVersion > node.meta.version) return true
+  if (!meetsConstraintExpressions(service.previousSpec?.TaskTemplate.Placement?.Constraints, node))
     return false
   const { state } = service.updateStatus ?? {}
   // An update has no status until it has been planned for the first time.
-  return isInProgress(state) || isPaused(state) || service.meta.version > node.meta.version
+  const isNew = !isAllocated(service) || service.meta.version > node.meta.version
+  return isNew || isInProgress(state) || isPaused(state)
 }
 
 /**

@@ -12,7 +12,7 @@ interface ChoiceDetails {
   readonly evict: { readonly task: Task; readonly reason: string }
   readonly update: unknown
   readonly 'make-room': unknown
-  readonly 'force-handover': unknown
+  readonly 'hand-over-update': unknown
   readonly rebalance: { readonly move: ReplicaMove }
 }
 

@@ -11,7 +11,7 @@ import { OLD_TASK_WAIT_MS, awaitsHandover } from '../../store/specs/task-handove
 import { acceptsNewTasks } from '../../store/tables/nodes.ts'
 import { isBetweenRuns } from '../../store/tables/schedule-status.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { isTerminal, type Task } from '../../store/tables/tasks.ts'
+import { isTerminal, compareTaskStates, type Task } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import { buildSlot, emptySlot, type Slot, type SlotKey } from '../indexes/slot-index.ts'
 import { isCanaryNode, promotedService } from '../orchestrator/canaries.ts'
@@ -26,16 +26,18 @@ import type { ServiceContext } from '../orchestrator/service-work.ts'
 import { hasStopped, isLost, isServing, maySurviveOutage } from '../orchestrator/slots.ts'
 import { updateSettings } from '../orchestrator/update-settings.ts'
 import { isUnneededSuccessor } from '../returning-nodes.ts'
+import { wouldFit } from '../scheduler/fit-check.ts'
 import { awaitsDependency } from '../sites/site-dependencies.ts'
 import { isAtSite, siteOfSlot, slotsAt } from '../sites/site-slots.ts'
 import { siteState } from '../sites/site-state.ts'
 import { canTakeOver, isHeldByPair, pairedSlot } from '../standbys/pair-state.ts'
-import { runsDuringMove } from '../volumes/volume-placement.ts'
+import { isUnplaced } from '../task-state.ts'
+import { runsDuringMove, findHome } from '../volumes/volume-placement.ts'
 import { SlotDataFacts } from './data-facts.ts'
 import type { Choice } from './decision.ts'
 import { findLateness, type Lateness } from './late-facts.ts'
 import { findRebalance, type Rebalance } from './rebalance-facts.ts'
-import { findUpdate, hasFailed, type SlotUpdate } from './update-facts.ts'
+import { findUpdate, type SlotUpdate } from './update-facts.ts'
 
 /** How long a healthy node may take to restart its own task, on top of the policy's delay. */
 export const LEADER_RESTART_GRACE_MS = 15_000
@@ -46,6 +48,8 @@ type Role =
   | 'preparing'
   /** Its node is drained, and it runs while its volumes are first copied. */
   | 'moving'
+  /** Its node is drained, and it runs until its successor has been prepared. */
+  | 'draining'
   /** Its node is down, but may still be running it. */
   | 'unreachable'
   /** Its node is drained, down or removed. */
@@ -169,10 +173,6 @@ export class SlotFacts implements Slot {
     return findUpdate(this.#context, this)
   }
 
-  get hasFailedUpdate(): boolean {
-    return hasFailed({ ...this.#context, service: this.service }, this)
-  }
-
   get lateness(): Lateness | undefined {
     return findLateness(this.#context, this)
   }
@@ -201,7 +201,19 @@ export class SlotFacts implements Slot {
     if (awaitsHandover(task)) return 'preparing'
     if (!this.isLost(task)) return isTerminal(task.status.state) ? 'ended' : 'active'
     if (this.runsDuringMove(task)) return 'moving'
-    return this.maySurviveOutage(task) ? 'unreachable' : 'lost'
+    if (this.maySurviveOutage(task)) return 'unreachable'
+    return this.#coversDownload(task) ? 'draining' : 'lost'
+  }
+
+  /** A job's task is not worth keeping, because its successor starts the work again anyway. */
+  #coversDownload(task: Task): boolean {
+    if (this.isJob || this.nodeId !== '' || !this.downloadsFirst) return false
+    if (this.hasStopped(task) || task.status.state !== 'running') return false
+    return this.live.slice(this.live.indexOf(task) + 1).every((next) => {
+      if (awaitsHandover(next)) return true
+      const isEarly = compareTaskStates(next.status.state, 'ready') < 0
+      return isEarly && !this.isLost(next) && !isUnplaced(next)
+    })
   }
 
   isLost(task: Task): boolean {
@@ -255,6 +267,19 @@ export class SlotFacts implements Slot {
     return mustWait ? undefined : source
   }
 
+  /** Whether a node has capacity for the pending task, or is getting its data ready for it. */
+  isPlaceable(task: Task): boolean {
+    const { plan } = this.#context
+    const hasDestination = findHome(plan, this.service, task)?.nextNodeId !== undefined
+    return hasDestination || wouldFit(plan, this.service, task)
+  }
+
+  /** Whether the task has the spec that a successor of `old` would get now. */
+  isSuccessorOf(task: Task, old: Task): boolean {
+    const source = this.successorSource(old)
+    return source !== undefined && !isDirty(this.#context.plan, promotedService(source), task)
+  }
+
   /** Returns the task with which its node restarts `task`, or undefined if that exists already. */
   restartOf(task: Task): Task | undefined {
     const { plan } = this.#context
@@ -278,7 +303,7 @@ export class SlotFacts implements Slot {
     return this.endedAtMs(task) + delayMs + (isRejected(task) ? 0 : LEADER_RESTART_GRACE_MS)
   }
 
-  /** When a task starts even though its predecessor has not stopped. */
+  /** When a task is told to start, even if it is still waiting for a predecessor or a node. */
   startByMs(task: Task): number {
     return this.#context.observations.firstSeenMs(task.id) + OLD_TASK_WAIT_MS
   }

@@ -10,9 +10,10 @@
  */
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import { compareTaskStates, isTerminal, type Task } from '../../store/tables/tasks.ts'
-import { isUnassigned } from '../task-state.ts'
+import { isUnassigned, isUnplaced } from '../task-state.ts'
 import type { NewTask, Step } from './decision.ts'
 import type { SlotFacts } from './facts.ts'
+import type { Rebalance } from './rebalance-facts.ts'
 
 type Order =
   /** The old task runs until the successor can start without the network. */
@@ -76,40 +77,55 @@ function runsUnaided({ desiredState, status: { state, err }, restartDelay }: Tas
 
 /** A replacement that has not reached its handover, and can still be dropped at no cost. */
 export interface Preparation {
-  readonly cause: 'update' | 'rebalance'
+  readonly cause: 'update' | 'rebalance' | 'drain'
   readonly successor: Task
   /** The task that runs meanwhile. Undefined if none is worth keeping. */
   readonly old: Task | undefined
   /** Whether the successor is no longer wanted, or can never take over. */
   readonly isPointless: boolean
-  /** Whether it has got as far as it may without the handover. */
-  readonly isReady: boolean
 }
 
 export function findPreparation(slot: SlotFacts): Preparation | undefined {
   const { rebalance, live } = slot
-  if (rebalance?.old !== undefined) {
-    const { old, isCancelled, hasFailed, placeByMs } = rebalance
-    const successor = live.findLast((task) => task !== old)
-    if (successor === undefined) return undefined
-    const isPointless =
-      isCancelled ||
-      hasFailed ||
-      successor.id !== rebalance.successor?.id ||
-      isTerminal(successor.status.state) ||
-      slot.isLost(successor) ||
-      (isUnassigned(successor) && placeByMs <= slot.nowMs)
-    return { cause: 'rebalance', successor, old, isPointless, isReady: isReady(successor) }
-  }
+  if (rebalance?.old !== undefined) return rebalancePreparation(slot, rebalance, rebalance.old)
   const successor = live.find(awaitsHandover)
   if (successor === undefined) return undefined
   const others = live.filter((task) => task !== successor)
+  const drained = others.every((task) => slot.isLost(task)) && slot.withRole('draining').at(-1)
+  if (drained) {
+    const isPointless = slot.isLost(successor) || !slot.isSuccessorOf(successor, drained)
+    return { cause: 'drain', successor, old: drained, isPointless }
+  }
   const [old, isPointless] = [taskToKeep(slot, others), isPointlessUpdate(slot, successor, others)]
-  return { cause: 'update', successor, old, isPointless, isReady: isReady(successor) }
+  return { cause: 'update', successor, old, isPointless }
 }
 
-function isReady({ status, desiredState }: Task): boolean {
-  return !isTerminal(status.state) && compareTaskStates(status.state, desiredState) >= 0
+function rebalancePreparation(
+  slot: SlotFacts,
+  rebalance: Rebalance,
+  old: Task,
+): Preparation | undefined {
+  const successor = slot.live.findLast((task) => task !== old)
+  if (successor === undefined) return undefined
+  const isPointless =
+    rebalance.isCancelled ||
+    successor.id !== rebalance.successor?.id ||
+    isTerminal(successor.status.state) ||
+    slot.isLost(successor) ||
+    (isUnassigned(successor) && rebalance.placeByMs <= slot.nowMs)
+  return { cause: 'rebalance', successor, old, isPointless }
+}
+
+/**
+ * Returns from when on the successor can take over, which is infinity while it is being prepared. A
+ * drain empties its node even if a task has nowhere to go, so that is not waited for.
+ */
+export function whenReady(slot: SlotFacts, { cause, successor }: Preparation): number {
+  const { status, desiredState } = successor
+  if (cause === 'drain' && isUnplaced(successor))
+    return slot.isPlaceable(successor) ? slot.startByMs(successor) : -Infinity
+  const isReady = !isTerminal(status.state) && compareTaskStates(status.state, desiredState) >= 0
+  return isReady ? -Infinity : Infinity
 }
 
 function isPointlessUpdate(slot: SlotFacts, successor: Task, others: readonly Task[]): boolean {
@@ -123,11 +139,13 @@ function isPointlessUpdate(slot: SlotFacts, successor: Task, others: readonly Ta
 
 /**
  * Stops the old tasks and starts their successor in one transaction, so a node that is cut off has
- * seen both changes or neither. Tasks on lost nodes are left to the rules about those.
+ * seen both changes or neither. The successor's node then waits for the old task to end, except in
+ * a drain. A task that is unreachable, or whose data is being copied, is left to its own rules.
  */
-export function handOver(slot: SlotFacts, successor: Task): Step {
-  return {
-    stop: slot.live.filter((task) => task !== successor && !slot.isLost(task)),
-    start: awaitsHandover(successor) ? successor : undefined,
-  }
+export function handOver(slot: SlotFacts, { cause, successor }: Preparation): Step {
+  const kept = [successor, ...slot.withRole('unreachable'), ...slot.withRole('moving')]
+  const stop = slot.live.filter((task) => !kept.includes(task))
+  if (!awaitsHandover(successor)) return { stop }
+  const { handover: _handover, ...ordinary } = successor
+  return { stop, start: successor, tasks: cause === 'drain' ? [ordinary] : [] }
 }

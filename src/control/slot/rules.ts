@@ -13,16 +13,17 @@ import { isOnTrial } from '../orchestrator/canaries.ts'
 import { reloaded } from '../orchestrator/config-reload.ts'
 import { finishedTask, isOccupied } from '../orchestrator/slots.ts'
 import { settingsOf } from '../orchestrator/update-settings.ts'
-import { isStandby, isUnassigned, shouldRun } from '../task-state.ts'
+import { isStandby, isUnassigned, shouldRun, isUnplaced } from '../task-state.ts'
 import type { Choice, ChoiceOf, Step } from './decision.ts'
 import { isRejected, type SlotFacts } from './facts.ts'
 import {
-  findPreparation,
   handOver,
   prepareUpdate,
   relocate,
   replace,
   taskToKeep,
+  findPreparation,
+  whenReady,
 } from './replacement.ts'
 
 type Rule = (slot: SlotFacts) => Step | undefined
@@ -81,12 +82,13 @@ export const CHOSEN_RULES: ChosenRules = {
   'make-room': makeRoom,
 
   /**
-   * A successor that cannot be prepared while the old task has its address or host port takes over
-   * anyway. So does one that is ready after an earlier attempt failed, once it is the slot's turn.
+   * An update's successor is ready, and fewer slots than the parallelism are down. Or it cannot be
+   * prepared while the old task has its address or host port. The old task stops, and it starts.
    */
-  'force-handover'(slot) {
-    const successor = slot.live.find(awaitsHandover)
-    return successor && handOver(slot, successor)
+  'hand-over-update'(slot) {
+    const preparation = findPreparation(slot)
+    const isBlocked = preparation === undefined || preparation.isPointless || slot.isHeldByPair
+    return isBlocked ? undefined : handOver(slot, preparation)
   },
 
   /** A successor is created on the node that rebalancing has chosen, in the update order. */
@@ -232,23 +234,26 @@ export const RULES: Readonly<Record<string, Rule>> = {
   },
 
   /**
-   * The old task stops and the successor starts as soon as the successor is ready, or the old task
-   * is not running anyway. After a failed attempt, the slot first waits for a new turn, or all
-   * replicas would stop together when a registry comes back.
+   * The old task stops and the successor starts once the successor is ready. An update must choose
+   * the slot for that, unless the old task is not running anyway. A drain also goes ahead if the
+   * successor fits on no node.
    */
   'hand-over'(slot) {
     const preparation = findPreparation(slot)
     if (preparation === undefined) return undefined
-    const { cause, successor, old, isReady } = preparation
-    const awaitsTurn = cause === 'update' && slot.hasFailedUpdate
-    return old === undefined || (isReady && !awaitsTurn) ? handOver(slot, successor) : undefined
+    const { cause, old } = preparation
+    if (old === undefined) return handOver(slot, preparation)
+    const readyAtMs = whenReady(slot, preparation)
+    if (readyAtMs === Infinity || (cause === 'update' && slot.update)) return undefined
+    return waitUntil(slot, readyAtMs) ?? handOver(slot, preparation)
   },
 
   /** A successor that could not be prepared is replaced after 5 seconds. The old task runs on. */
   'retry-successor'(slot) {
-    const { successor, old } = findPreparation(slot) ?? {}
+    const { cause, successor, old } = findPreparation(slot) ?? {}
     if (successor === undefined || old === undefined || !hasEnded(successor)) return undefined
-    return waitUntil(slot, slot.endedAtMs(successor) + RETRY_DELAY_MS) ?? prepareUpdate(slot, old)
+    const retry = cause === 'drain' ? { stop: [successor] } : prepareUpdate(slot, old)
+    return waitUntil(slot, slot.endedAtMs(successor) + RETRY_DELAY_MS) ?? retry
   },
 
   /** The two tasks of a rebalancing are not duplicates, and are left alone until the handover. */
@@ -293,6 +298,15 @@ export const RULES: Readonly<Record<string, Rule>> = {
     const old = slot.newest('moving')
     if (old === undefined || slot.live.some(({ nodeId }) => nodeId !== old.nodeId)) return undefined
     return relocate(slot, old, 'start-first')
+  },
+
+  /**
+   * Any other running replica on a drained node runs on while its successor is prepared, unless it
+   * is a job or the service has `skein.download-first=off`.
+   */
+  'replace-drained'(slot) {
+    const old = slot.newest('draining')
+    return old && relocate(slot, old, 'prepare-first')
   },
 
   /** A task on a node that is down gets a successor, but is kept, because the node may return. */
@@ -458,10 +472,6 @@ function later({ live }: SlotFacts, task: Task): readonly Task[] {
 
 function hasEnded({ status }: Task): boolean {
   return isTerminal(status.state)
-}
-
-function isUnplaced(task: Task): boolean {
-  return isUnassigned(task) && task.status.err !== undefined
 }
 
 function stop(tasks: readonly Task[]): Step | undefined {

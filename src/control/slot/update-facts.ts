@@ -1,9 +1,8 @@
 /** The facts about a slot's part in a rolling update. */
-import { isTakingOver } from '../../store/specs/task-handover.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Slot } from '../indexes/slot-index.ts'
 import { awaitsItsNode, isOutOfReach } from '../orchestrator/late-slots.ts'
-import { belongsToUpdate, isDirty } from '../orchestrator/outdated-tasks.ts'
+import { isDirty } from '../orchestrator/outdated-tasks.ts'
 import type { ServiceContext } from '../orchestrator/service-work.ts'
 import { finishedTask } from '../orchestrator/slots.ts'
 import type { Plan } from '../plan.ts'
@@ -34,18 +33,4 @@ function isOutOfUpdate({ plan, service }: ServiceContext, slot: Slot): boolean {
 export function presentTasks(plan: Plan, slot: Slot): readonly Task[] {
   const finished = finishedTask(slot)
   return finished === undefined ? slot.live.filter((task) => !isOutOfReach(plan, task)) : [finished]
-}
-
-/** Whether a task of the current spec failed in this slot and the update continued. */
-export function hasFailed(
-  { plan, service, observations }: ServiceContext,
-  { tasks }: Slot,
-): boolean {
-  // A retry that has been chosen again is awaited like a first attempt.
-  if (tasks.some(isTakingOver)) return false
-  return tasks.some((task) => {
-    const { state } = task.status
-    const isFailure = state === 'failed' || state === 'rejected'
-    return isFailure && belongsToUpdate(plan, service, task) && !observations.isExcused(task.id)
-  })
 }

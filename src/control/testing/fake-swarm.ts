@@ -88,6 +88,8 @@ export class FakeSwarm implements Proposer {
   conflicts = 0
   /** The fields of each warning that the control plane logged. */
   readonly warnings: object[] = []
+  /** The names of the rules that have decided a slot. */
+  rules = new Set<string>()
   /** Number of transactions that the control plane has proposed. */
   controlTransactions = 0
   /** Whether the control plane is waiting for the result of a proposal. */
@@ -110,7 +112,12 @@ export class FakeSwarm implements Proposer {
         proposer: { propose: (actions, options) => this.#proposeControl(actions, options) },
         clock: this.clock,
         random: this.random,
-        log: { ...silentLogger, warn: (fields) => this.warnings.push(fields) },
+        log: {
+          ...silentLogger,
+          warn: (fields) => this.warnings.push(fields),
+          debug: ({ rules = [] }: { rules?: string[] }) =>
+            rules.forEach((rule) => this.rules.add(rule)),
+        },
         reachability: this.reachability,
       },
       this.options,

@@ -1,15 +1,17 @@
 /**
  * Checks that an update never leaves a slot depending on the network: the transaction that stops a
  * healthy task for its old image leaves another task that is prepared and has been told to run.
+ * Nor does a drain stop a replica while the node of its successor still has to fetch the image.
  */
 import { assert } from '../../base/assert.ts'
 import { features } from '../../store/features.ts'
 import { DOWNLOAD_FIRST_LABEL, movesVolumes } from '../../store/specs/service-labels.ts'
 import { compareTaskStates, type Task } from '../../store/tables/tasks.ts'
 import { slotKeyOf } from '../indexes/slot-index.ts'
-import { isUsable } from '../orchestrator/slots.ts'
+import { isUsable, isLost } from '../orchestrator/slots.ts'
 import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
 import { isAtSite } from '../sites/site-slots.ts'
+import { isUnassigned } from '../task-state.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 
 /** Makes `swarm` throw after the step in which the invariant is violated. */
@@ -24,7 +26,8 @@ export function watchHandovers(swarm: FakeSwarm): void {
     for (const { table, before, after } of commit.changes) {
       if (table !== 'tasks' || before?.desiredState !== 'running') continue
       if (after?.desiredState !== 'shutdown' || [after.id, after.nodeId].some(isRecent)) continue
-      if (!isOnlyOutdated(swarm, after) || hasPreparedSuccessor(swarm, after)) continue
+      if (hasPreparedSuccessor(swarm, after)) continue
+      if (!isOnlyOutdated(swarm, after) && !isDrainedEarly(swarm, after, isRecent)) continue
       const problem = `task ${after.id} was stopped before its successor was prepared`
       swarm.afterEachStep.push(() => assert(false, problem))
     }
@@ -45,6 +48,21 @@ function isOnlyOutdated({ store }: FakeSwarm, task: Task): boolean {
     Labels?.[DOWNLOAD_FIRST_LABEL] !== 'off' &&
     !movesVolumes(Labels)
   )
+}
+
+function isDrainedEarly(swarm: FakeSwarm, task: Task, isRecent: (id: string) => boolean): boolean {
+  const { store } = swarm
+  const [service, node] = [store.get('services', task.serviceId), store.get('nodes', task.nodeId)]
+  if (service === undefined || node?.spec.Availability !== 'drain' || isRecent(service.id))
+    return false
+  if (node.status.state === 'down' || service.spec.Labels?.[DOWNLOAD_FIRST_LABEL] === 'off')
+    return false
+  if (task.status.state !== 'running' || (task.jobIteration ?? task.standby) !== undefined)
+    return false
+  return swarm.tasks(service.id).some((next) => {
+    const isPlaced = next.desiredState === 'running' && !isUnassigned(next) && !isLost(store, next)
+    return isPlaced && next.predecessor === task.id && !isRecent(next.id)
+  })
 }
 
 function hasPreparedSuccessor(swarm: FakeSwarm, task: Task): boolean {

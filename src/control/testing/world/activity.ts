@@ -42,9 +42,13 @@ const FEATURES = {
 
 export const FEATURE_NAMES = Object.keys(FEATURES)
 
-/** Adds `A and B` to `seen` once both features have acted on one service, and other events. */
+/**
+ * Adds `A and B` to `seen` once both features have acted on one service, the names of the rules
+ * that have decided a slot, and other events.
+ */
 export function watchActivity(world: World, seen: Set<string>): void {
   const { store } = world.swarm
+  world.swarm.rules = seen
   const acted = new Set<string>()
   const onRunning = (task: Task): void => {
     for (const [name, isAtWork] of Object.entries(FEATURES))

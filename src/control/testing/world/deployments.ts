@@ -8,7 +8,7 @@ import { FIXTURE_TIME } from '../../../store/testing/fixtures.ts'
 import type { Action } from '../../../store/transactions/transaction.ts'
 import { createService, updateService } from '../../commands/commands.ts'
 import type { FakeSwarm } from '../fake-swarm.ts'
-import { volume } from '../specs.ts'
+import { volume, withImage, withTemplate } from '../specs.ts'
 
 /** The labels of the main features. A service asks for half of them on average. */
 const MAIN_LABELS = [
@@ -69,7 +69,15 @@ export interface Deployment {
   readonly reserves?: keyof typeof RESERVATIONS | 'host port' | undefined
   /** A node that its constraints exclude, in addition to those with `disk=hdd`. */
   readonly avoids?: string | undefined
+  /** False sets the restart condition `none`. */
+  readonly isRestarted?: false
+  /** Whether its tasks ask for {@link DEVICE}, and never get it ready. */
+  readonly awaitsDevice?: true
+  /** Whether it is created on hold, as from a backup. */
+  readonly isRestored?: true
 }
+
+export const DEVICE = '/dev/gps'
 
 const SLOT_VOLUME = 'c-{{.Task.Slot}}'
 
@@ -194,11 +202,22 @@ export function deploy(swarm: FakeSwarm, deployment: Deployment): void {
   const [service] = swarm.store.find('services', 'name', deployment.name)
   const { Image = 'web:1' } = service?.spec.TaskTemplate.ContainerSpec ?? {}
   let spec = specOf(deployment, Image)
+  if (deployment.awaitsDevice) spec = withDevice(swarm, spec)
   for (const label of deployment.labels ?? []) {
     const labelled = withLabel(spec, label)
     if (unlessRefused(() => specActions(swarm, labelled)).length > 0) spec = labelled
   }
-  maybeWrite(swarm, () => specActions(swarm, spec))
+  const held = (action: Action): Action =>
+    deployment.isRestored && action.type === 'create' && action.table === 'services'
+      ? { ...action, object: { ...action.object, awaitedVolumes: [] } }
+      : action
+  maybeWrite(swarm, () => specActions(swarm, spec).map(held))
+}
+
+function withDevice(swarm: FakeSwarm, spec: ServiceSpec): ServiceSpec {
+  swarm.behaviours.set('gps:1', 'wait')
+  const devices = [{ source: DEVICE, target: DEVICE, access: 'rwm' }]
+  return withTemplate(withImage(spec, 'gps:1'), { RunOptions: { devices } })
 }
 
 function specOf(deployment: Deployment, Image: string): ServiceSpec {
@@ -218,6 +237,7 @@ function specOf(deployment: Deployment, Image: string): ServiceSpec {
     TaskTemplate: {
       ContainerSpec: { Image, ...(deployment.volume && { Mounts: [volume(deployment.volume)] }) },
       Placement: { Constraints, MaxReplicas: maxPerNode },
+      ...(deployment.isRestarted === false && { RestartPolicy: { Condition: 'none' } }),
       ...(isReserving && { Resources: { Reservations: RESERVATIONS[reserves] } }),
     },
   }

@@ -18,8 +18,17 @@ import { createNetwork } from '../../commands/network-commands.ts'
 import { cancelRebalance, requestRebalance } from '../../commands/rebalance-commands.ts'
 import { isJob, serviceMode } from '../../orchestrator/service-mode.ts'
 import { acceptMoves, chooseVolumes } from '../../volumes/volume-choices.ts'
+import { byAge, shouldRun } from '../../task-state.ts'
 import { withImage, withTemplate } from '../specs.ts'
-import { LABELS, RESERVATIONS, deploy, maybeWrite, specActions, withLabel } from './deployments.ts'
+import {
+  DEVICE,
+  LABELS,
+  RESERVATIONS,
+  deploy,
+  maybeWrite,
+  specActions,
+  withLabel,
+} from './deployments.ts'
 import type { Deployment } from './deployments.ts'
 import { LEADER, type World } from './world.ts'
 
@@ -122,6 +131,7 @@ const ON_NODE = {
   exclude: (world, id) => world.setDisk(id, 'hdd'),
   include: (world, id) => world.setDisk(id, 'ssd'),
   'change site': (world, id, variant) => world.setSite(id, pick(['b', 'a', 'd', '-'], variant)),
+  'unplug device': (world, id) => setDevices(world, id, []),
   'stop restarting': ({ swarm }, id) => swarm.withoutRestarts.add(id),
   break: (world, id, variant) => (world.node(id).defect = pick(['reject', 'fail'], variant)),
 } satisfies Record<string, Effect<string>>
@@ -180,6 +190,9 @@ const ON_SWARM = {
       world.swarm.setAvailability(id, 'active')
     }
   },
+  'plug devices in'(world) {
+    for (const id of world.nodes.keys()) setDevices(world, id, [DEVICE])
+  },
   election: (world) => interruptLeader(world, 0),
   'lose quorum': (world, variant) => interruptLeader(world, variant * 250),
   'restart leader': ({ swarm }) => swarm.restartLeader(),
@@ -195,7 +208,10 @@ const ON_SWARM = {
 
 type Targeted = keyof typeof ON_SERVICE | keyof typeof ON_NODE | keyof typeof ON_WORKER
 
-/** A target is the name of a service, the ID of a node, or a number that picks one. */
+/**
+ * A target is the name of a service, the ID of a node, or a number that picks one. In an event of a
+ * node, a service's name stands for the node of its oldest task that should run.
+ */
 export type Event =
   | readonly [type: 'deploy', deployment: Deployment]
   | readonly [type: 'wait', durationMs: number]
@@ -236,7 +252,7 @@ export async function applyEvent(world: World, event: Event): Promise<void> {
     ON_SERVICE[type](world, service, variant)
     notify(service.spec.Name)
   } else {
-    const nodeId = choose(targetNodes(world, type), target)
+    const nodeId = choose(targetNodes(world, type), nodeOf(world, target) ?? target)
     if (nodeId === undefined) return
     const effect: Effect<string> = isIn(ON_NODE, type) ? ON_NODE[type] : ON_WORKER[type]
     effect(world, nodeId, variant)
@@ -250,6 +266,12 @@ function targetNodes({ swarm: { store }, nodes }: World, type: EventType): strin
   return [...homes, ...homes, ...homes, ...nodes.keys()].filter(
     (id) => store.get('nodes', id) !== undefined && (id !== LEADER || isIn(ON_NODE, type)),
   )
+}
+
+function nodeOf({ swarm: { store } }: World, target: string | number): string | undefined {
+  const [service] = store.find('services', 'name', String(target))
+  const tasks = service === undefined ? [] : store.find('tasks', 'serviceId', service.id)
+  return tasks.toSorted(byAge).find(shouldRun)?.nodeId
 }
 
 function isIn<T extends object>(table: T, key: PropertyKey): key is keyof T {
@@ -269,6 +291,11 @@ function choose(names: readonly string[], target: string | number): string | und
 function primaries(world: World): string[] {
   const paired = world.containers.filter((task) => world.node(task.nodeId).sides.has(slotKey(task)))
   return paired.flatMap(({ nodeId }) => (nodeId === LEADER ? [] : nodeId))
+}
+
+function setDevices({ swarm }: World, nodeId: string, devices: readonly string[]): void {
+  const fields = { devices, executor: { name: 'crun+conmon', isolation: 'container', reason: '' } }
+  swarm.updateNode(nodeId, ({ description }) => ({ description: { ...description, ...fields } }))
 }
 
 function change({ swarm }: World, spec: ServiceSpec): void {

@@ -15,6 +15,7 @@ import { anyDeployment, anyPlainDeployment, anyStack, type Deployment } from './
 import { assertAtRest, assertRemovable, converge, heal } from './ending.ts'
 import { EVENT_TYPES, anyEventOf, applyEvent, type Event, type EventType } from './events.ts'
 import { RebalanceOracle } from './rebalance-oracle.ts'
+import { anyStory } from './stories.ts'
 import { LEADER, World } from './world.ts'
 
 export interface Scenario {
@@ -79,6 +80,7 @@ function anyScenarioOf(
   anyStart: fc.Arbitrary<Deployment[]>,
   anyService: fc.Arbitrary<Deployment>,
   types: readonly EventType[],
+  stories: fc.Arbitrary<Event[]> = fc.constant([]),
 ): fc.Arbitrary<Scenario> {
   const deployment = anyService.map((service): Event => ['deploy', service])
   const event = fc.oneof({ weight: 12, arbitrary: anyEventOf(types) }, deployment)
@@ -100,11 +102,18 @@ function anyScenarioOf(
     latencyMs: fc.constantFrom(0, 0, 7, 35, 150),
     lagMs: fc.constantFrom(0, 0, 0, 4_000),
     healing: fc.tuple(fc.nat(2), fc.constantFrom(0, 3_000, 40_000)),
-    events: events.map((parts) => parts.flat()),
+    events: fc.tuple(events, stories, fc.nat(40)).map(([parts, story, position]) => {
+      return [...parts.slice(0, -1).flat(), ...parts[3].toSpliced(position, 0, ...story)]
+    }),
   })
 }
 
-export const anyScenario = anyScenarioOf(anyStack, anyDeployment, [...EVENT_TYPES, ...FREQUENT])
+export const anyScenario = anyScenarioOf(
+  anyStack,
+  anyDeployment,
+  [...EVENT_TYPES, ...FREQUENT],
+  anyStory,
+)
 
 /** Before format 4, an update stops a task first, and a returning node has no grace period. */
 export const anyOlderScenario: fc.Arbitrary<Scenario> = fc
