@@ -49,7 +49,8 @@ export const CHOSEN_RULES: ChosenRules = {
   'scale-down': removeAll,
 
   /**
-   * The task's node no longer meets the constraints or has too few resources, so the task stops.
+   * The task's node no longer meets the constraints or has too few resources, so the task stops and
+   * its slot is filled again. While an update is paused, the successor keeps the task's spec.
    */
   evict: (slot, { task, reason }) => evict(slot, task, reason),
 
@@ -451,7 +452,12 @@ function evict(slot: SlotFacts, task: Task, reason: string): Step | undefined {
   const move = slot.data.moveOf(task)
   if (move?.isCopying === true) return undefined
   const keepsStatus = hasEnded(task) || isSingle(task) || move !== undefined
-  return { tasks: keepsStatus ? [] : [slot.rejected(task, reason)], stop: [task] }
+  const tasks = keepsStatus ? [] : [slot.rejected(task, reason)]
+  const source = slot.nodeId === '' ? slot.successorSource(task) : undefined
+  const isServed = slot.live.some((other) => other !== task && slot.isServing(other))
+  // An empty slot would be filled with the service's spec, even if that has paused its update.
+  if (source === undefined || source === slot.service || isServed) return { tasks, stop: [task] }
+  return { tasks, ...replace(slot, task, 'at-once', { source, stop: slot.live }) }
 }
 
 function makeRoom(slot: SlotFacts): Step | undefined {
