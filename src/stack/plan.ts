@@ -30,7 +30,7 @@ import { hostExposures, kernelOptions } from '../store/specs/kernel-options.ts'
 import { relabellingOf } from '../store/specs/relabel-options.ts'
 import { ORDINARY_RUNTIMES, RUNTIME_LABEL } from '../store/specs/run-options.ts'
 import { USERNS_LABEL } from '../store/specs/user-namespace.ts'
-import { VOLUMES_LABEL } from '../store/specs/service-labels.ts'
+import { dataPolicy } from '../store/specs/data-policy.ts'
 import type { ServiceJson } from '../api/services/service-json.ts'
 import type { NetworkJson } from '../api/networks/network-json.ts'
 import { FILES_LABEL } from '../store/specs/compose-mounts.ts'
@@ -365,7 +365,7 @@ function ownersFirst<T extends ServiceStep>(steps: readonly T[]): T[] {
     })
     if (!isShared) return 2
     if ((spec.TaskTemplate.Placement?.Constraints ?? []).length > 0) return 0
-    return spec.Labels?.[VOLUMES_LABEL] === undefined && !wantsStandby(spec.Labels) ? 2 : 1
+    return dataPolicy(spec).onDrain === 'leave' ? 2 : 1
   }
   const ranks = new Map(steps.map((step) => [step, rank(step)]))
   return steps.toSorted((a, b) => (ranks.get(a) ?? 0) - (ranks.get(b) ?? 0))

@@ -1,11 +1,13 @@
 /** Decides whether a service may have standbys. Specs must have their volume options decrypted. */
 import { posix } from 'node:path'
 import { features } from '../../store/features.ts'
+import { PER_NODE } from '../../store/specs/local-volume.ts'
 import { AUTOSCALE_LABEL } from '../../store/specs/autoscale-policy.ts'
 import { isSystemPath } from '../../store/specs/compose-mounts.ts'
 import { SITE_LABEL, siteOf } from '../../store/specs/node-labels.ts'
 import { PARTITION_LABEL, partitionContract } from '../../store/specs/partition-contract.ts'
-import { PIN, VOLUMES_LABEL, isPinned } from '../../store/specs/service-labels.ts'
+import { PIN_SETTING, dataPolicy } from '../../store/specs/data-policy.ts'
+import { VOLUMES_LABEL } from '../../store/specs/service-labels.ts'
 import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import { STANDBY_LABEL, standbyDelayMs, wantsStandby } from '../../store/specs/standby.ts'
 import { FAILOVER_DELAY_LABEL } from '../../store/specs/volume-failover.ts'
@@ -14,7 +16,6 @@ import type { StoreView } from '../../store/view.ts'
 import { isJob, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
 import { allowsNode, hasOneSlot } from '../volumes/partners.ts'
 import {
-  PER_NODE,
   driverOptions,
   localMounts,
   persistentMounts,
@@ -59,8 +60,8 @@ function ownConflict(spec: ServiceSpec): string | undefined {
         : 'a standby has to run while its node is cut off'
     return `with ${PARTITION_LABEL}=${contract}, because ${reason}; remove one of the labels`
   }
-  if (isPinned(spec.Labels))
-    return `with ${VOLUMES_LABEL}=${PIN}, because a pinned task never changes nodes; remove one of the labels`
+  if (dataPolicy(spec).onLoss === 'wait')
+    return `with ${PIN_SETTING}, because a pinned task never changes nodes; remove one of the labels`
   const bind = spec.TaskTemplate.ContainerSpec.Mounts?.find(writesToHost)
   if (bind !== undefined) {
     return (
@@ -127,7 +128,7 @@ function followingObstacle(spec: ServiceSpec, owner: ServiceSpec): string | unde
     return 'only jobs can follow a takeover; give each service its own volumes, or remove the label'
   if (!hasOneSlot(spec) || !hasOneSlot(owner))
     return 'a job follows a takeover only if both have one task; give each of them one replica'
-  if (!isPinned(spec.Labels)) return undefined
+  if (dataPolicy(spec).onLoss !== 'wait') return undefined
   return (
     `a pinned job cannot follow a takeover; first remove the label ${VOLUMES_LABEL} from ` +
     `${spec.Name} (skein deploy sets it on a job that writes to a host path)`
@@ -180,7 +181,7 @@ export function standbyWarnings(store: StoreView, spec: ServiceSpec): string[] {
         `volume ${name} is a network share, and a task and its standby may both write to it if ` +
         `they lose contact; if that would damage the data, use ${PARTITION_LABEL}=single instead`,
     ),
-    ...(spec.Labels?.[FAILOVER_DELAY_LABEL] === undefined
+    ...(dataPolicy(spec).failoverDelayMs === 0
       ? []
       : [`label ${FAILOVER_DELAY_LABEL} does not apply when a standby takes over`]),
   ]

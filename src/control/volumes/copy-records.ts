@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../../base/clock.ts'
 import { features } from '../../store/features.ts'
-import { copySchedule } from '../../store/specs/service-labels.ts'
+import { dataPolicy } from '../../store/specs/data-policy.ts'
 import type { SlotVolumes, VolumeCopy } from '../../store/tables/slot-volumes.ts'
 import { proposeContended } from '../../store/transactions/contended-proposal.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
@@ -89,7 +89,7 @@ export function watchedCopies(store: StoreView, record: SlotVolumes): readonly V
   const { serviceId, slot, copies = [] } = record
   const spec = store.get('services', serviceId)?.spec
   const hasOthers = slot > 1 || (spec?.Mode?.Replicated?.Replicas ?? 1) > 1
-  if (hasOthers || copySchedule(spec?.Labels) !== undefined) return copies
+  if (hasOthers || dataPolicy(spec ?? {}).copySchedule !== undefined) return copies
   return copies.filter(({ isLeftover }) => !isLeftover)
 }
 

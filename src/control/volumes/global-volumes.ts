@@ -4,7 +4,7 @@
  * other data by erasing those versions from the task history.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { isPinned } from '../../store/specs/service-labels.ts'
+import { dataPolicy } from '../../store/specs/data-policy.ts'
 import { includes } from '../../store/specs/volume-version.ts'
 import type { Service } from '../../store/tables/services.ts'
 import {
@@ -31,8 +31,9 @@ export function globalMismatch(
   name: string,
   found: VolumeReport | undefined,
 ): Mismatch | undefined {
-  const labels = store.get('services', task.serviceId)?.spec.Labels
-  if (!isPinned(labels) && store.cluster()?.spec.WaitForVolumes !== true) return undefined
+  const spec = store.get('services', task.serviceId)?.spec ?? {}
+  const waitsForVolumes = store.cluster()?.spec.WaitForVolumes
+  if (dataPolicy(spec, { waitsForVolumes }).onLoss === 'copy-or-empty') return undefined
   const expected = store
     .find('tasks', 'nodeId', task.nodeId)
     .filter(({ serviceId }) => serviceId === task.serviceId)

@@ -22,7 +22,7 @@ export function isMovable(store: StoreView, record: SlotVolumes): boolean {
   const service = store.get('services', record.serviceId)
   if (service === undefined || record.isMissing === true) return false
   if (!hasPersistentMounts(service)) return false
-  return policyOf(volumeView(store), service, record).mode === 'move'
+  return policyOf(volumeView(store), service, record).onDrain === 'move'
 }
 
 /** Returns the steps that can be taken now for the slots whose data is on the node. */

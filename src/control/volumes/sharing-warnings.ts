@@ -1,12 +1,6 @@
 /** Warns about services that mount the same named volume and may not see the same files. */
 import { features, requiredRelease } from '../../store/features.ts'
-import {
-  MOVE,
-  PIN,
-  VOLUMES_LABEL,
-  isPinned,
-  movesVolumes,
-} from '../../store/specs/service-labels.ts'
+import { MOVE_SETTING, PIN_SETTING, dataPolicy } from '../../store/specs/data-policy.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -85,31 +79,31 @@ function exclusionCause(
   const node = store.get('nodes', homeId ?? firstNodeId(store, other))
   if (node === undefined || allowsNode(store, { spec }, node.id)) return undefined
   const canMove = isNew
-    ? canGather(store, [spec, other])
-    : [spec.Labels, other.Labels].some(movesVolumes) && !isPinned(spec.Labels)
-  if (canMove && !isPinned(other.Labels)) return undefined
+    ? dataPolicy(other).onDrain !== 'wait' && canGather(store, [spec, other])
+    : dataPolicy(spec, { partners: [other] }).onDrain === 'move'
+  if (canMove) return undefined
   const { hostname } = node.description
   return `the constraints of ${spec.Name} exclude node ${hostname}, where ${other.Name} is`
 }
 
 function pinWarning({ spec, other, names }: Pair): string | undefined {
-  const pinned = [spec, other].find(({ Labels }) => isPinned(Labels))
-  const moving = [spec, other].find(({ Labels }) => movesVolumes(Labels))
+  const pinned = [spec, other].find((each) => dataPolicy(each).onDrain === 'wait')
+  const moving = [spec, other].find((each) => dataPolicy(each).onDrain === 'move')
   if (pinned === undefined || moving === undefined) return undefined
   return (
     `service ${moving.Name} will not move, because it shares ${formatVolumes(names)} with ` +
-    `service ${pinned.Name}, which has the label ${VOLUMES_LABEL}=${PIN}`
+    `service ${pinned.Name}, which has the label ${PIN_SETTING}`
   )
 }
 
 /** A service that is not a partner does not follow a volume that another service takes along. */
 function followWarning({ spec, other, names }: Pair): string | undefined {
-  const isMoving = movesVolumes(spec.Labels)
-  if (movesVolumes(other.Labels) === isMoving) return undefined
+  const isMoving = dataPolicy(spec).onDrain === 'move'
+  if ((dataPolicy(other).onDrain === 'move') === isMoving) return undefined
   const [moving, staying] = isMoving ? [spec.Name, other.Name] : [other.Name, spec.Name]
   return (
     `service ${staying} would not follow ${formatVolumes(names)} when service ${moving} moves; ` +
-    `give both the label ${VOLUMES_LABEL}=${MOVE}`
+    `give both the label ${MOVE_SETTING}`
   )
 }
 

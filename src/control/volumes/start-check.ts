@@ -80,9 +80,9 @@ export function checkStart(
   }
   const data = findSlotData(view, task)
   if (data === undefined) return START
-  const { mode, waitsBecause } = policyOf(view, service, data)
-  const isStrict = waitsBecause !== undefined || verified !== undefined
-  const situation = { store, task, data, isStrict, verified, isPinned: mode === 'pin' }
+  const { onLoss } = policyOf(view, service, data)
+  const isStrict = onLoss !== 'copy-or-empty' || verified !== undefined
+  const situation = { store, task, data, isStrict, verified, isPinned: onLoss === 'wait' }
   const claims = claimsOf(data)
     .filter(({ name }) => names.includes(name))
     // The pair has moved on since any choice that the replica still holds for these volumes.

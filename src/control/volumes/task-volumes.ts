@@ -4,6 +4,7 @@
  * do not count. The specs passed in must have their volume options decrypted.
  */
 import { isSwarmError } from '../../base/errors.ts'
+import { NOT_ON_DISK, PER_NODE } from '../../store/specs/local-volume.ts'
 import type { Labels, MountSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -11,16 +12,10 @@ import { expandTemplate, templateValues } from '../../store/specs/task-templates
 import type { StoreView } from '../../store/view.ts'
 import { specsInUse } from '../orchestrator/canaries.ts'
 
-/** File system types that keep their files on a server or in memory. */
-const NOT_ON_DISK = /^(?:nfs4?|cifs|smb3|smbfs|ceph|(?:fuse\.)?glusterfs|lustre|tmpfs|ramfs)$/
-
 /**
  * Matches a template that gives every task a different name. `.Task.Name` contains the task's ID.
  */
 const PER_TASK = /\{\{[^}]*\.Task\.(?:ID|Name)\b/
-
-/** Matches a template that gives a volume a different name on each node. */
-export const PER_NODE = /\{\{[^}]*(?:\.Node|\bnodeLabel)\b/
 
 /** Returns the mounts of named volumes that later tasks will also mount. */
 export function persistentMounts({ ContainerSpec: { Mounts } }: TaskSpec): readonly MountSpec[] {

@@ -1,34 +1,32 @@
 /** Checks a service's `skein.volumes` labels against the rest of its spec and against the swarm. */
-import {
-  MOVE,
-  PIN,
-  VOLUMES_LABEL,
-  VOLUME_COPY_LABEL,
-  copySchedule,
-  isPinned,
-  movesVolumes,
-} from '../../store/specs/service-labels.ts'
+import { PER_NODE } from '../../store/specs/local-volume.ts'
+import { MOVE_SETTING, PIN_SETTING, dataPolicy } from '../../store/specs/data-policy.ts'
+import { VOLUMES_LABEL, VOLUME_COPY_LABEL } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { COPY_AGE_LABEL, FAILOVER_DELAY_LABEL } from '../../store/specs/volume-failover.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isGlobal, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
 import { partnersOf } from './partners.ts'
 import { sharingWarnings } from './sharing-warnings.ts'
-import { PER_NODE, driverOptions, formatVolumes, localMounts } from './task-volumes.ts'
+import { driverOptions, formatVolumes, localMounts } from './task-volumes.ts'
 import { volumeView } from './volume-records.ts'
-import { wantsStandby } from '../../store/specs/standby.ts'
 
 /** Returns the labels that make the swarm copy the service's volumes. */
-function copyingLabels({ Labels: labels }: ServiceSpec): string[] {
+function copyingLabels(spec: ServiceSpec): string[] {
+  const { waitsBecause, copySchedule } = dataPolicy(spec)
   return [
-    ...(movesVolumes(labels) ? [`${VOLUMES_LABEL}=${MOVE}`] : []),
-    ...(copySchedule(labels) === undefined ? [] : [VOLUME_COPY_LABEL]),
+    ...(waitsBecause === MOVE_SETTING ? [MOVE_SETTING] : []),
+    ...(copySchedule === undefined ? [] : [VOLUME_COPY_LABEL]),
   ]
 }
 
+function limitLabels({ Labels: labels }: ServiceSpec): string[] {
+  return [FAILOVER_DELAY_LABEL, COPY_AGE_LABEL].filter((label) => labels?.[label])
+}
+
 function activeLabels(spec: ServiceSpec): string[] {
-  const limits = [FAILOVER_DELAY_LABEL, COPY_AGE_LABEL].filter((label) => spec.Labels?.[label])
-  return [...(isPinned(spec.Labels) ? [VOLUMES_LABEL] : []), ...copyingLabels(spec), ...limits]
+  const pin = dataPolicy(spec).onLoss === 'wait' ? [VOLUMES_LABEL] : []
+  return [...pin, ...copyingLabels(spec), ...limitLabels(spec)]
 }
 
 function localNames({ TaskTemplate }: ServiceSpec): string[] {
@@ -70,11 +68,10 @@ export function volumeLabelWarnings(store: StoreView, spec: ServiceSpec): readon
   ]
 }
 
-function unusedLimitWarnings({ Labels: labels = {} }: ServiceSpec): string[] {
-  const limits = isPinned(labels) ? [FAILOVER_DELAY_LABEL, COPY_AGE_LABEL] : []
-  return limits
-    .filter((label) => labels[label] !== undefined)
-    .map((label) => `label ${label} has no effect, because a pinned service never fails over`)
+function unusedLimitWarnings(spec: ServiceSpec): string[] {
+  return (dataPolicy(spec).onLoss === 'wait' ? limitLabels(spec) : []).map(
+    (label) => `label ${label} has no effect, because a pinned service never fails over`,
+  )
 }
 
 /** Suggests pinning a new single-replica service that has local data. */
@@ -85,10 +82,10 @@ export function pinAdvice(store: StoreView, spec: ServiceSpec): readonly string[
   if (store.list('nodes').length < 2 || store.cluster()?.spec.WaitForVolumes === true) return []
   const partners = partnersOf(volumeView(store), spec, names, undefined)
   const specs = [spec, ...partners.map(({ service }) => service.spec)]
-  if (specs.some((each) => activeLabels(each).length > 0 || wantsStandby(each.Labels))) return []
+  if (specs.some((each) => activeLabels(each).length > 0 || dataPolicy(each).hasStandby)) return []
   return [
     `service ${spec.Name} keeps ${formatVolumes(names)} on one node. If that node is ` +
       'lost or drained, the service starts on another node without its data. To make it wait ' +
-      `instead, add the service label ${VOLUMES_LABEL}=${PIN} (in a stack file, under deploy.labels).`,
+      `instead, add the service label ${PIN_SETTING} (in a stack file, under deploy.labels).`,
   ]
 }

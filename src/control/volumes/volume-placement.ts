@@ -5,11 +5,11 @@
  * on any node, and an attempt that did succeed elsewhere would start without the data. A pinned
  * task never moves, and neither does one whose home only lacks a device, which may be back soon.
  *
- * With `skein.volumes=move`, the task waits until its volumes have a new home (`move-planner.ts`).
+ * A task that takes its volumes along waits until they have a new home (`move-planner.ts`).
  * Any other task that has to leave its home goes to the node with the newest copy, if there is one.
  * Services that share a volume have one policy (`volume-policy.ts`) and one home.
  */
-import { isPinned, movesVolumes } from '../../store/specs/service-labels.ts'
+import type { DataPolicy } from '../../store/specs/data-policy.ts'
 import { COPY_AGE_LABEL, FAILOVER_DELAY_LABEL } from '../../store/specs/volume-failover.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotData } from '../../store/tables/slot-volumes.ts'
@@ -27,7 +27,7 @@ import { ageText, copyText, hostnameOf, moveText } from './move-text.ts'
 import { allowsNode, partnersOf, sharersOf, type Partner } from './partners.ts'
 import { ownersOf } from './shared-volumes.ts'
 import { formatVolumes, hasStarted } from './task-volumes.ts'
-import { canGather, policyOf, type VolumePolicy } from './volume-policy.ts'
+import { canGather, policyOf } from './volume-policy.ts'
 import { findSlotData, hasLocalData, locationOf } from './volume-records.ts'
 import { returnWait } from '../returning-nodes.ts'
 
@@ -37,7 +37,7 @@ interface Claimant {
   readonly service: Service
   readonly task: Task
   readonly data: SlotData
-  readonly policy: VolumePolicy
+  readonly policy: DataPolicy
   /** The node that has the data. */
   readonly home: Home
 }
@@ -74,28 +74,29 @@ function nextHome(slot: Claimant): Home | undefined {
   const { plan, service, task, home, policy } = slot
   const other = followPartner(slot) ?? startingHome(plan, service, task) ?? copyHome(slot)
   if (other === undefined && home.obstacle === undefined) return home
-  if (other === undefined && policy.waitsBecause !== undefined) return awaitedHome(slot)
+  if (other === undefined && policy.onLoss !== 'copy-or-empty') return awaitedHome(slot)
   return delayedHome(slot) ?? other
 }
 
 function mayLeave({ plan, service, task, data, home, policy }: Claimant): boolean {
   if (pairHome(plan, service, task) !== undefined) return false
-  if (policy.mode === 'pin' || home.isTemporary === true) return false
+  if (policy.onDrain === 'wait' || home.isTemporary === true) return false
   if (home.obstacle === undefined) return data.isMissing === true
   // Without its volumes, a partner that leaves a full node would work on other files.
-  const isTied = policy.mode !== 'move' && sharersOf(plan, service.spec, data).length > 0
+  const isTied = policy.onDrain !== 'move' && sharersOf(plan, service.spec, data).length > 0
   return !(isTied && home.lacksCapacity === true)
 }
 
 function stayingHome({ home, policy }: Claimant): Home {
-  if (home.obstacle === undefined || home.isTemporary === true || policy.mode !== 'pin') return home
+  if (home.obstacle === undefined || home.isTemporary === true || policy.onDrain !== 'wait')
+    return home
   return { ...home, reason: `${waitingFor(home)} (${policy.waitsBecause}): ${home.obstacle}` }
 }
 
 /** Returns the home of a task that can neither run there nor start without its data. */
 function awaitedHome(slot: Claimant): Home {
   const { plan, data, home, policy } = slot
-  if (policy.mode === 'move' && isUp(plan, home.nodeId))
+  if (policy.onDrain === 'move' && isUp(plan, home.nodeId))
     return { ...home, reason: moveText(plan.store, data) }
   const isTooOld = newestUsableCopy({ ...slot, policy: { ...policy, maxCopyAgeMs: Infinity } })
   const limit = `${COPY_AGE_LABEL}=${ageText(policy.maxCopyAgeMs)}`
@@ -122,10 +123,9 @@ function delayedHome({ plan, task, home, policy }: Claimant): Home | undefined {
   return { ...home, reason, retryAtMs: nowMs + leftMs }
 }
 
-/** With `move` or `pin`, an evicted first task is awaited, because it may have written data. */
+/** If a drain must lose no write, an evicted first task is awaited, because it may have written. */
 function firstHome(plan: Plan, service: Service, task: Task): Home | undefined {
-  const { Labels: labels } = service.spec
-  const isStrict = movesVolumes(labels) || isPinned(labels)
+  const isStrict = policyOf(plan, service, undefined).onDrain !== 'leave'
   const [evicted] = isStrict ? startingHomes(plan, service, task) : []
   return (
     startingHome(plan, service, task) ??
@@ -214,7 +214,8 @@ function newestUsableCopy({ plan, service, task, data, policy }: Claimant): Home
   // A drain promises that no write is lost, even if the node goes down before it has finished.
   const isDrained = plan.get('nodes', fromNodeId)?.spec.Availability === 'drain'
   const canMove = data.isMissing !== true && (isDrained || isUp(plan, fromNodeId))
-  if ((policy.mode === 'move' && canMove) || startsAfresh(data)) return undefined
+  if (policy.onDrain === 'move' && canMove) return undefined
+  if (policy.onLoss === 'wait' || startsAfresh(data)) return undefined
   const checkedId = data.move?.phase === 'checked' ? data.move.toNodeId : undefined
   const oldestMs = Date.parse(plan.context.at) - policy.maxCopyAgeMs
   const sharers = sharersOf(plan, service.spec, data)
@@ -243,7 +244,7 @@ export function findFailover(plan: Plan, task: Task, data?: SlotData): Home | un
 export function mustMove(plan: Plan, task: Task): boolean {
   const [service, data] = [plan.get('services', task.serviceId), findSlotData(plan, task)]
   if (service === undefined || data === undefined || data.isMissing === true) return false
-  if (policyOf(plan, service, data).mode !== 'move' || !isUp(plan, data.current.nodeId))
+  if (policyOf(plan, service, data).onDrain !== 'move' || !isUp(plan, data.current.nodeId))
     return false
   return mayLeave(claimantOf(plan, service, task, data))
 }

@@ -6,6 +6,7 @@
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { features } from '../../store/features.ts'
+import { PER_NODE } from '../../store/specs/local-volume.ts'
 import { includes } from '../../store/specs/volume-version.ts'
 import type { Service } from '../../store/tables/services.ts'
 import {
@@ -33,7 +34,6 @@ import {
 } from './reported-volumes.ts'
 import { overlaps } from './shared-volumes.ts'
 import {
-  PER_NODE,
   hasPersistentMounts,
   hasStarted,
   persistentMounts,

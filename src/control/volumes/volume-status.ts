@@ -1,11 +1,6 @@
 /** Says what keeps a slot's volumes from being copied or moved, and what the user can do. */
-import {
-  MOVE,
-  VOLUMES_LABEL,
-  VOLUME_COPY_LABEL,
-  copySchedule,
-  movesVolumes,
-} from '../../store/specs/service-labels.ts'
+import { MOVE_SETTING, dataPolicy } from '../../store/specs/data-policy.ts'
+import { VOLUMES_LABEL, VOLUME_COPY_LABEL } from '../../store/specs/service-labels.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { lacksData, slotKey } from '../../store/tables/tasks.ts'
@@ -27,7 +22,7 @@ export interface VolumeTrouble {
 
 export function moveTrouble(
   store: StoreView,
-  { spec: { Name: name, Labels: labels } }: Service,
+  { spec }: Service,
   record: SlotVolumes,
 ): VolumeTrouble | undefined {
   const { move, current } = record
@@ -35,14 +30,15 @@ export function moveTrouble(
   const isDrained = store.get('nodes', current.nodeId)?.spec.Availability === 'drain'
   const cancel = isDrained
     ? `skein node update --availability active ${current.hostname}`
-    : `skein service rollback ${name}`
+    : `skein service rollback ${spec.Name}`
   const fix =
     occupiedAdvice(store, record, move.toNodeId) ?? 'the move continues once the cause is fixed'
   const giveUp =
-    `; to give up ${VOLUMES_LABEL}=${MOVE} and the newest data: ` +
-    `skein service update --label-rm ${VOLUMES_LABEL} ${name}`
-  // Without the label, the volumes move for the sake of a partner, which has its own problem.
-  const advice = movesVolumes(labels) ? `${fix}; to cancel it: ${cancel}${giveUp}` : fix
+    `; to give up ${MOVE_SETTING} and the newest data: ` +
+    `skein service update --label-rm ${VOLUMES_LABEL} ${spec.Name}`
+  // Without the label, the volumes may move for the sake of a partner, which has its own problem.
+  const hasLabel = dataPolicy(spec).waitsBecause === MOVE_SETTING
+  const advice = hasLabel ? `${fix}; to cancel it: ${cancel}${giveUp}` : fix
   return { reason: moveText(store, record), advice }
 }
 
@@ -72,7 +68,7 @@ export function copyTrouble(
   record: SlotVolumes,
 ): VolumeTrouble | undefined {
   const { copyError, current, occupiedNodeIds = [] } = record
-  if (copyError === undefined || copySchedule(spec.Labels) === undefined) return undefined
+  if (copyError === undefined || dataPolicy(spec).copySchedule === undefined) return undefined
   if (isCopiedOnlyByPair(store, record)) return undefined
   const tasks = withoutStandbys(store.find('tasks', 'slot', slotKey(record)))
   // If the volume is missing, that is reported as the problem.

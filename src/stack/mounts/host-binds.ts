@@ -6,10 +6,10 @@ import { posix } from 'node:path'
 import { nameList } from '../../base/wording.ts'
 import { isSystemPath, HOST_PATH_LABEL, pathsOverlap } from '../../store/specs/compose-mounts.ts'
 import { isDockerSocket } from '../../store/specs/mount-options.ts'
-import { MOVE, VOLUMES_LABEL, movesVolumes } from '../../store/specs/service-labels.ts'
+import { MOVE_SETTING, dataPolicy } from '../../store/specs/data-policy.ts'
 import { placeService, type HostBind, type NodePaths, type PathSurvey } from './host-placement.ts'
 import type { Bind, StackDraft } from './stack-draft.ts'
-import { STANDBY_LABEL, wantsStandby } from '../../store/specs/standby.ts'
+import { STANDBY_LABEL } from '../../store/specs/standby.ts'
 
 /** Compose files mount these out of habit, and Docker tolerates a host that lacks them. */
 const OPTIONAL_PATH =
@@ -88,11 +88,12 @@ function anchor(
   { anchors, nodes }: { anchors: ReadonlyMap<string, string>; nodes: readonly NodePaths[] },
 ): boolean {
   const { service, path, mount } = bind
-  if (movesVolumes(draft.service(service).deploy?.labels)) {
-    const advice = `use a named volume, or remove the label ${VOLUMES_LABEL}=${MOVE}`
+  const policy = dataPolicy({ Labels: draft.service(service).deploy?.labels })
+  if (policy.waitsBecause === MOVE_SETTING) {
+    const advice = `use a named volume, or remove the label ${MOVE_SETTING}`
     draft.refuse(bind, `${path} cannot move to another node; ${advice}`)
   }
-  if (wantsStandby(draft.service(service).deploy?.labels)) {
+  if (policy.hasStandby) {
     const advice = `use a named volume, or remove the label ${STANDBY_LABEL}`
     draft.refuse(bind, `${path} cannot be copied to a standby; ${advice}`)
   }

@@ -17,6 +17,13 @@ export const ANONYMOUS_LABEL = 'com.docker.volume.anonymous'
 /** Valid volume names. They are used as directory names. */
 export const VOLUME_NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}$/
 
+/** File system types that keep their files on a server or in memory. */
+export const NOT_ON_DISK =
+  /^(?:nfs4?|cifs|smb3|smbfs|ceph|(?:fuse\.)?glusterfs|lustre|tmpfs|ramfs)$/
+
+/** Matches a template that gives a volume a different name on each node. */
+export const PER_NODE = /\{\{[^}]*(?:\.Node|\bnodeLabel)\b/
+
 export interface VolumeRequest {
   /** If empty, a name is generated. */
   readonly name: string

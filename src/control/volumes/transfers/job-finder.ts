@@ -1,6 +1,6 @@
 /** Derives the volume loop's jobs from the records of one node. */
 import { at } from '../../../base/assert.ts'
-import { copySchedule } from '../../../store/specs/service-labels.ts'
+import { dataPolicy } from '../../../store/specs/data-policy.ts'
 import type { SlotVolumes } from '../../../store/tables/slot-volumes.ts'
 import { lacksData, slotKey } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
@@ -75,7 +75,7 @@ function scheduledJobs(store: StoreView, all: readonly SlotVolumes[], wallMs: nu
 /** Whether the slot has a schedule, is in use, has its data, and is not about to run elsewhere. */
 function wantsCopies(store: StoreView, record: SlotVolumes): boolean {
   const service = store.get('services', record.serviceId)
-  if (service === undefined || copySchedule(service.spec.Labels) === undefined) return false
+  if (service === undefined || dataPolicy(service.spec).copySchedule === undefined) return false
   const node = store.get('nodes', record.current.nodeId)
   if (node === undefined || !isUsable(node) || isCopiedOnlyByPair(store, record)) return false
   const tasks = withoutStandbys(store.find('tasks', 'slot', slotKey(record)))
@@ -96,7 +96,7 @@ function wantsCopies(store: StoreView, record: SlotVolumes): boolean {
 function copyTimes(store: StoreView, record: SlotVolumes, wallMs: number) {
   const service = store.get('services', record.serviceId)
   const spec = service?.spec
-  const expression = copySchedule(spec?.Labels) ?? ''
+  const expression = dataPolicy(spec ?? {}).copySchedule ?? ''
   const parsed = parseCron({ expression, timezone: 'UTC' })
   // The API refuses an invalid expression, and the first copy is worth making even without one.
   const next: NextTime = typeof parsed === 'string' ? () => Infinity : parsed
