@@ -5,7 +5,7 @@ import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import { send } from '../testing/client.ts'
 import { startFixture } from '../testing/fixture.ts'
 
-test("a deployment names an image's volumes, and keeps them if it cannot read the image", async (t) => {
+test("a deployment names and pins an image's volumes, and keeps them if it cannot read the image", async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())
   await send(fixture.socketPath, { method: 'POST', path: '/swarm/init', body: {} })
@@ -27,6 +27,7 @@ test("a deployment names an image's volumes, and keeps them if it cannot read th
 
   await post('/services/create?keepVolumes=1')
   t.deepEqual(sources(), ['db-bd47413b-{{.Task.Slot}}'])
+  t.is(service().spec.Labels?.['skein.volumes'], 'pin')
   t.regex((await update('keepVolumes=1&skipUnchanged=1')).text, /SkeinUnchanged/)
   fixture.images.volumes = () => Promise.reject(new SwarmError('UNAVAILABLE', 'offline'))
   t.regex((await update('keepVolumes=1&skipUnchanged=1')).text, /could not read.*SkeinUnchanged/)

@@ -1,11 +1,14 @@
 /**
  * Names the volumes that an image declares, for `skein deploy`. Compose hands such a volume on to
  * the next container, whereas a swarm deletes it with its task. They are added to the spec, so that
- * the scheduler knows where the data is.
+ * the scheduler knows where the data is, and are protected like the volumes that a file lists.
  */
 import { hash } from 'node:crypto'
 import { posix } from 'node:path'
 import { isJob } from '../../control/orchestrator/service-mode.ts'
+import { hasOneSlot } from '../../control/volumes/partners.ts'
+import { isCopyable } from '../../control/volumes/task-volumes.ts'
+import { impliedDataLabel } from '../../store/specs/data-policy.ts'
 import { deadline } from '../../base/deadline.ts'
 import { flag, type ApiRequest } from '../../http/request.ts'
 import { withImageVolumes } from '../../store/specs/mount-options.ts'
@@ -38,17 +41,24 @@ export async function withKeptVolumes(
     .filter((mount) => mount.Source === volumeName(spec, mount))
     .map(({ Target }) => Target)
   const paths = declared?.map(escapeTemplate).toSorted() ?? earlier
-  const Mounts = withImageVolumes(container.Mounts ?? [], paths).map((mount) =>
-    withName(spec, mount),
-  )
-  const ContainerSpec = Mounts.length === 0 ? container : { ...container, Mounts }
   const warning =
     `service ${spec.Name}: could not read which volumes its image declares; to be sure that ` +
     'their data survives a restart, list them under "volumes" or deploy again'
   return {
-    spec: { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } },
+    spec: withNamedVolumes(spec, paths),
     warnings: canRead && declared === undefined ? [...warnings, warning] : warnings,
   }
+}
+
+function withNamedVolumes(spec: ServiceSpec, imagePaths: readonly string[]): ServiceSpec {
+  const { ContainerSpec: container } = spec.TaskTemplate
+  const all = withImageVolumes(container.Mounts ?? [], imagePaths)
+  const Mounts = all.map((mount) => withName(spec, mount))
+  if (Mounts.every((mount) => all.includes(mount))) return spec
+  const TaskTemplate = { ...spec.TaskTemplate, ContainerSpec: { ...container, Mounts } }
+  if (!hasOneSlot(spec)) return { ...spec, TaskTemplate }
+  const label = impliedDataLabel(spec, { canMove: isCopyable(TaskTemplate) })
+  return { ...spec, TaskTemplate, Labels: { ...spec.Labels, ...label } }
 }
 
 async function readVolumes(

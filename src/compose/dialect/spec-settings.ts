@@ -5,8 +5,7 @@ import { escapeTemplate, mapMountTemplates } from '../../store/specs/task-templa
 import type { Service, Stack } from '../schema.ts'
 import { withoutEmpty } from '../specs/without-empty.ts'
 import { tmpfsMount } from './volumes.ts'
-import { PIN, VOLUMES_LABEL } from '../../store/specs/service-labels.ts'
-import { wantsStandby } from '../../store/specs/standby.ts'
+import { dataLabel } from './data-label.ts'
 
 /** `service` has been through `translateStack`, which checks these settings. */
 export function withComposeSettings(
@@ -30,31 +29,8 @@ export function withComposeSettings(
     Privileges: mergePrivileges([Privileges, ...privileges]),
   }
   const placement = { ...template.Placement, ...placementFor(platform) }
-  const Labels = { ...spec.Labels, ...(needsPin(service, stack) && { [VOLUMES_LABEL]: PIN }) }
+  const Labels = { ...spec.Labels, ...dataLabel(service, stack) }
   return { ...spec, Labels, TaskTemplate: { ...template, ContainerSpec, Placement: placement } }
-}
-
-/**
- * Compose never gives a container an empty volume in place of its data. A lone replica therefore
- * waits for its node, unless a user of the volume has its own rule for failovers.
- */
-function needsPin(service: Service, { services, volumes }: Stack): boolean {
-  const { mode = 'replicated', replicas = service.scale ?? 1 } = service.deploy ?? {}
-  const local = volumeNames(service).filter((name) => volumes[name]?.driver_opts === undefined)
-  if (mode !== 'replicated' || replicas > 1 || local.length === 0) return false
-  const users = Object.values(services).filter((other) =>
-    volumeNames(other).some((name) => local.includes(name)),
-  )
-  if (users.some(({ deploy }) => wantsStandby(deploy?.labels))) return false
-  return users
-    .flatMap(({ deploy }) => Object.entries(deploy?.labels ?? {}))
-    .every(([label, value]) => !label.startsWith(VOLUMES_LABEL) || value === PIN)
-}
-
-function volumeNames({ volumes = [] }: Service): string[] {
-  return volumes.flatMap(({ type = 'volume', source }) =>
-    type === 'volume' && source ? source : [],
-  )
 }
 
 /** Nodes do not emulate other processors, so a platform selects the nodes. */

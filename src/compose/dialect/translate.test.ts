@@ -282,13 +282,23 @@ test('env_file and label_file have quotes, comments and variables', (t) => {
 })
 
 test('a lone replica waits for its volume, unless the file has another rule', (t) => {
-  const volumes = 'volumes: {data: {}, nfs: {driver_opts: {type: nfs}}}'
+  const volumes =
+    'volumes: {data: {}, nfs: {driver_opts: {type: nfs}}, disk: {driver_opts: {type: xfs}}}'
   const rule = (services: Texts) => specOf(load(services, volumes)).Labels?.['skein.volumes']
   const web = 'volumes: ["data:/data"]'
   const moving = `${web}, deploy: {labels: [skein.volumes=move]}`
   t.is(rule({ web }), 'pin')
   t.is(rule({ web: moving }), 'move')
-  t.is(rule({ web, moving }), undefined)
+  t.is(rule({ web, moving }), 'move')
   t.is(rule({ web: `${web}, scale: 2` }), undefined)
   t.is(rule({ web: 'volumes: ["nfs:/data"]' }), undefined)
+  t.is(rule({ web, moving: `${moving}, scale: 2` }), 'pin')
+  const labelled = (label: string, other = 'nfs') =>
+    rule({ web: `volumes: ["data:/data", "${other}:/other"], deploy: {labels: ["${label}"]}` })
+  t.is(labelled('skein.volumes.failover-delay=10m'), 'move')
+  t.is(labelled('skein.volumes.max-copy-age=1h'), 'move')
+  t.is(labelled('skein.volumes.copy=@hourly'), 'move')
+  t.is(labelled('skein.volumes.copy=off'), 'pin')
+  t.is(labelled('skein.volumes.failover-delay=10m', 'disk'), 'pin')
+  t.is(labelled('skein.standby=on'), undefined)
 })

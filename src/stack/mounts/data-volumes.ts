@@ -3,11 +3,9 @@ import { nameList, shellWord } from '../../base/wording.ts'
 import { at } from '../../base/assert.ts'
 import { FILES_LABEL, SUBPATH_LABEL, UPLOAD, archiveOf } from '../../store/specs/compose-mounts.ts'
 import { hasSchedule } from '../../store/specs/job-schedule.ts'
-import { VOLUMES_LABEL, copySchedule } from '../../store/specs/service-labels.ts'
 import { FILE_NAME, SIZE_LIMIT_TEXT, filesOf, packParts, type Content } from './archives.ts'
 import { localPathBelow, volumeName, type LocalBind, type Source } from './local-sources.ts'
 import type { StackDraft } from './stack-draft.ts'
-import { wantsStandby } from '../../store/specs/standby.ts'
 
 interface DataVolume {
   readonly root: Source
@@ -37,26 +35,11 @@ export async function planDataVolume(draft: StackDraft, volume: DataVolume): Pro
     draft.replace(bind, { type: 'volume', source: name, target, read_only, volume: options })
     draft.addArchive(bind.service, name, parts)
   }
-  pinUsers(draft, users)
   draft.notices.add(`${root.label}: ${describe(draft, name, volume)}`)
   for (const { label, path, service } of users) {
     if (path !== root.path) draft.notices.add(`${label}: part of the volume for ${root.label}.`)
     if (draft.hasOneTask(service)) continue
     draft.notices.add(`${root.label}: each node that runs ${service} has a separate volume.`)
-  }
-}
-
-function pinUsers(draft: StackDraft, users: readonly LocalBind[]): void {
-  const hasOwnPolicy = users.some(({ service }) => {
-    const { labels } = draft.service(service).deploy ?? {}
-    return (labels?.[VOLUMES_LABEL] ?? copySchedule(labels)) !== undefined || wantsStandby(labels)
-  })
-  if (hasOwnPolicy) return
-  const hasOwner = users.some(({ service }) => draft.hasOneTask(service) && !draft.isJob(service))
-  for (const { service } of users) {
-    // A job stays with the service. Its own pin would block a standby that is added later.
-    const isFollower = hasOwner && draft.isJob(service) && draft.hasOneTask(service)
-    if (!isFollower) draft.pin(service)
   }
 }
 

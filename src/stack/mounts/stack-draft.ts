@@ -100,10 +100,6 @@ export class StackDraft {
     return this.isGlobal(service) || labels?.[PER_SITE_LABEL] !== undefined
   }
 
-  isJob(service: string): boolean {
-    return this.service(service).deploy?.mode?.endsWith('-job') === true
-  }
-
   hasOneTask(service: string): boolean {
     const { deploy, scale = 1 } = this.service(service)
     return !this.isEverywhere(service) && (deploy?.replicas ?? scale) <= 1
