@@ -33,7 +33,7 @@ import { USERNS_LABEL } from '../store/specs/user-namespace.ts'
 import { dataPolicy } from '../store/specs/data-policy.ts'
 import type { ServiceJson } from '../api/services/service-json.ts'
 import type { NetworkJson } from '../api/networks/network-json.ts'
-import { FILES_LABEL } from '../store/specs/compose-mounts.ts'
+import { FILES_LABEL, REQUIRED_LABEL, isRequiredVolume } from '../store/specs/compose-mounts.ts'
 import { replacedVolumes, rivalWriters } from './mounts/data-conflicts.ts'
 import { wantsStandby } from '../store/specs/standby.ts'
 
@@ -295,7 +295,7 @@ export class StackPlan {
       const old = before.find((mount) => mount.Source === Source)?.VolumeOptions?.Labels
       if (Source === undefined || old === undefined || VolumeOptions?.Labels === undefined) continue
       // These labels describe the mount, and are not the user's.
-      if (FILES_LABEL in VolumeOptions.Labels) continue
+      if (FILES_LABEL in VolumeOptions.Labels || REQUIRED_LABEL in VolumeOptions.Labels) continue
       const labels = differences(VolumeOptions.Labels, old)
       if (labels.length === 0) continue
       this.warnings.add(
@@ -353,8 +353,9 @@ function runtimeGrant(runtime: string): string {
 /**
  * Orders the services of one stage so that a shared volume is created where it has to be.
  *
- * Of the services that share a volume, constrained ones come first, then labelled ones. A
- * standby forbids sharing, so it is removed before the other changes, and added after them.
+ * Of the services that share a volume, those that are tied to a node come first, then labelled
+ * ones. A standby forbids sharing, so it is removed before the other changes, and added after
+ * them.
  */
 function ownersFirst<T extends ServiceStep>(steps: readonly T[]): T[] {
   const rank = ({ spec, current }: T): number => {
@@ -364,7 +365,8 @@ function ownersFirst<T extends ServiceStep>(steps: readonly T[]): T[] {
       return other.spec !== spec && namesOf(other.spec).some((name) => namesOf(spec).includes(name))
     })
     if (!isShared) return 2
-    if ((spec.TaskTemplate.Placement?.Constraints ?? []).length > 0) return 0
+    const { Placement, ContainerSpec: container } = spec.TaskTemplate
+    if (Placement?.Constraints?.length || container.Mounts?.some(isRequiredVolume)) return 0
     return dataPolicy(spec).onDrain === 'leave' ? 2 : 1
   }
   const ranks = new Map(steps.map((step) => [step, rank(step)]))

@@ -171,6 +171,8 @@ const FIRST_FORMATS = {
   channels: 4,
   /** The store has join tokens that give a node labels. Older managers do not accept them. */
   labelledTokens: 4,
+  /** Nodes report the external volumes of Compose files, and tasks wait for those reports. */
+  requiredVolumes: 5,
   /** The store records which secrets each node has been able to read. */
   exposures: 5,
   /** A standby's node has its slot's backup too. An older node would try to run it. */

@@ -14,7 +14,7 @@ import { LATEST_FORMAT } from '../store/format.ts'
 import { requiredFormat } from '../store/features.ts'
 import { Store } from '../store/store.ts'
 import type { StoredVolume } from '../store/tables/volumes.ts'
-import { clusterDraft, writeTo } from '../store/testing/fixtures.ts'
+import { clusterDraft, serviceDraft, writeTo } from '../store/testing/fixtures.ts'
 import { testLoops } from '../store/testing/loops.ts'
 import type { Action } from '../store/transactions/transaction.ts'
 import { createOptionsCipher } from './option-encryption.ts'
@@ -23,7 +23,12 @@ import { VolumeReporter } from './volume-reporter.ts'
 import { VolumeStore } from './volume-store.ts'
 import { until } from '../base/testing/until.ts'
 import { tarEnd, tarMember } from '../formats/tar/tar-writer.ts'
-import { FILES_LABEL, UPLOAD, archivePartPath } from '../store/specs/compose-mounts.ts'
+import {
+  FILES_LABEL,
+  REQUIRED_LABEL,
+  UPLOAD,
+  archivePartPath,
+} from '../store/specs/compose-mounts.ts'
 
 const SYSTEM = { clock: systemClock, log: silentLogger, random: systemRandom }
 const FORMAT = requiredFormat('volumeIdentities')
@@ -253,4 +258,21 @@ test('a task waits for an upload, which cannot replace a volume', async (t) => {
   await upload()
   await prepared
   await t.throwsAsync(upload(), { code: 'ALREADY_EXISTS' })
+})
+
+test('a volume that a service requires is reported, whichever of them exists first', async (t) => {
+  const node = await TestNode.start(t)
+  await node.volumes.create({ name: 'early' })
+  await node.volumes.create({ name: 'unrelated' })
+  const VolumeOptions = { Labels: { [REQUIRED_LABEL]: 'true' } }
+  const Mounts = ['early', 'late'].map((Source) => {
+    return { Type: 'volume', Source, Target: `/${Source}`, VolumeOptions } as const
+  })
+  const spec = { Name: 'db', TaskTemplate: { ContainerSpec: { Image: 'db', Mounts } } }
+  writeTo(node.store, { type: 'create', table: 'services', object: serviceDraft('db', spec) })
+  await until(() => node.row('early') !== undefined)
+  t.is(await node.volumes.find('late'), undefined)
+  await node.volumes.create({ name: 'late' })
+  await until(() => node.row('late') !== undefined)
+  t.is(node.row('unrelated'), undefined)
 })

@@ -31,7 +31,7 @@ export type FormerUse = Pick<VolumeReport, 'state' | 'takenMs'>
 /** `live` stands for a swarm task, and `changed` for any other writer. */
 export type Writer = 'live' | 'changed'
 
-/** The report is undefined if the volume has vanished, or no longer has an identity. */
+/** The report is undefined if the volume has vanished, or has no identity. */
 type Listener = (name: string, report: VolumeReport | undefined) => void
 
 interface Components {
@@ -60,7 +60,10 @@ export class VolumeIdentities {
     return this.#reports
   }
 
-  /** Calls `listener` when {@link reports} changes. Returns a function that unsubscribes. */
+  /**
+   * Calls `listener` when {@link reports} changes or a volume is created. Returns a function that
+   * unsubscribes.
+   */
   onChange(listener: Listener): () => void {
     this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)
@@ -167,6 +170,11 @@ export class VolumeIdentities {
       next: identity && directory ? [{ directory, identity }, ...others] : [],
       replaced: old.current && old.directory ? [{ ...old.current, directory: old.directory }] : [],
     }
+  }
+
+  /** Call when a volume has been created, because a service may be waiting for it. */
+  onCreated(name: string): void {
+    for (const listener of this.#listeners) listener(name, this.#reports.get(name))
   }
 
   /** Call when a user has removed the volume, whose identity was `last`. */

@@ -2,13 +2,16 @@
  * Keeps this node's records in the `volumes` table equal to its disk, while the swarm has the
  * `volumeIdentities` feature. It compares the two whenever either changes, and has no timer while
  * they agree. It also gives identities to the volumes that the swarm used before it had the
- * feature.
+ * feature, and to those that a service requires.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { Logger } from '../base/log.ts'
 import { features } from '../store/features.ts'
 import type { Loops, LoopHandle } from '../store/loops/loop.ts'
 import { REPORTED_VOLUMES_MAX } from '../store/report-limits.ts'
+import { requiredVolumes } from '../store/specs/compose-mounts.ts'
+import { VOLUME_NAME } from '../store/specs/local-volume.ts'
+import type { Service } from '../store/tables/services.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { storedVolumeId, type VolumeReport } from '../store/tables/volumes.ts'
 import { TRANSACTION_ACTIONS_MAX } from '../store/transactions/transaction.ts'
@@ -49,8 +52,10 @@ export class VolumeReporter implements IdentitySwarm, AsyncDisposable {
       name: 'volume reports',
       runsOn: 'all',
       isCore: true,
-      wakesOn: ({ table, before, after }) =>
-        table === 'volumes' ? (after ?? before)?.nodeId === nodeId : table === 'cluster',
+      wakesOn: ({ table, before, after }) => {
+        if (table === 'services') return after !== undefined && this.#requiredBy(after).length > 0
+        return table === 'volumes' ? (after ?? before)?.nodeId === nodeId : table === 'cluster'
+      },
       subscribe: (wake) =>
         volumes.identities.onChange((name, report) => {
           if (report?.state === 'removed' && this.hasIdentities) this.#removed.set(name, report)
@@ -78,6 +83,7 @@ export class VolumeReporter implements IdentitySwarm, AsyncDisposable {
 
   async #report(signal: AbortSignal): Promise<number> {
     if (!this.#hasReadDisk) await this.#readDisk(signal)
+    await this.#identifyRequired()
     const removed = [...this.#removed].slice(0, TRANSACTION_ACTIONS_MAX)
     const actions = this.#actions().slice(0, TRANSACTION_ACTIONS_MAX)
     if (actions.length > 0) await this.#components.proposer.propose(actions, { signal })
@@ -87,22 +93,39 @@ export class VolumeReporter implements IdentitySwarm, AsyncDisposable {
   }
 
   async #readDisk(signal: AbortSignal): Promise<void> {
-    const { volumes, log } = this.#components
-    const { identities, copies } = volumes
+    const { identities, copies } = this.#components.volumes
     const formerUses = this.#findFormerUses()
     for (const name of new Set([...(await copies.names()), ...formerUses.keys()])) {
       signal.throwIfAborted()
-      try {
-        await volumes.exclusively([name], async () => {
-          const needsOne = formerUses.has(name) || (await copies.marker(name)) !== undefined
-          await (needsOne ? identities.ensure(name) : identities.read(name))
-        })
-      } catch (error) {
-        log.error({ volume: name, err: error }, 'cannot read the identity of a volume')
-      }
+      await this.#identify(name, async () => {
+        const needsOne = formerUses.has(name) || (await copies.marker(name)) !== undefined
+        await (needsOne ? identities.ensure(name) : identities.read(name))
+      })
     }
     this.#hasReadDisk = true
     this.#formerUses = undefined
+  }
+
+  #requiredBy({ spec }: Service): string[] {
+    return requiredVolumes(this.#components.store, spec.TaskTemplate)
+  }
+
+  async #identifyRequired(): Promise<void> {
+    const { store, volumes } = this.#components
+    for (const name of new Set(store.list('services').flatMap((each) => this.#requiredBy(each)))) {
+      if (volumes.identities.reports.has(name) || !VOLUME_NAME.test(name)) continue
+      await this.#identify(name, () => volumes.identities.ensure(name))
+    }
+  }
+
+  /** One damaged volume must not keep the others from being reported. */
+  async #identify(name: string, read: () => Promise<unknown>): Promise<void> {
+    const { volumes, log } = this.#components
+    try {
+      await volumes.exclusively([name], read)
+    } catch (error) {
+      log.error({ volume: name, err: error }, 'cannot read the identity of a volume')
+    }
   }
 
   /** A node that has reported any volume has finished its migration. */

@@ -319,6 +319,7 @@ export class VolumeStore implements NodeVolumes {
     const volume = await this.#directories.create(name, { labels, options })
     // An earlier directory has vanished, and the new one must not inherit its identity.
     if (this.identities.hasFile(name)) await this.identities.renew(name, 'changed')
+    this.identities.onCreated(name)
     return volume
   }
 

@@ -8,6 +8,7 @@ import {
   formatPublication,
   publicationsOf,
 } from '../../store/specs/published-addresses.ts'
+import { REQUIRED_LABEL } from '../../store/specs/compose-mounts.ts'
 import type { Publication } from '../../store/specs/published-addresses.ts'
 import { AUTOSCALE_LABEL } from '../../store/specs/autoscale-policy.ts'
 import { STACK_LABEL } from '../../store/specs/spec.ts'
@@ -28,6 +29,7 @@ const DERIVED_LABELS: ReadonlySet<string> = new Set([
   IMAGE_LABEL,
   PROJECT_LABEL,
   PUBLISH_LABEL,
+  REQUIRED_LABEL,
 ])
 
 const SIZE_UNITS = [

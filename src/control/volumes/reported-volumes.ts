@@ -1,4 +1,5 @@
 /** Finds a slot's data among the volumes that nodes have reported (`store/tables/volumes.ts`). */
+import { requiredVolumes } from '../../store/specs/compose-mounts.ts'
 import { includes } from '../../store/specs/volume-version.ts'
 import { LEFT_MESSAGE } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -107,6 +108,11 @@ export function findUnclaimed(
   const candidates = eligible.length > 0 ? eligible : reports
   const best = candidates.find((report) => !isUnchangedCopy(report)) ?? candidates[0]
   if (best === undefined) return undefined
+  // Other nodes may be about to report these too, so `required-volumes.ts` chooses among them.
+  const required = requiredVolumes(store, service.spec.TaskTemplate)
+  const originals = candidates.filter((report) => report === best || !isUnchangedCopy(report))
+  if (originals.every(({ name, state }) => state === 'changed' && required.includes(name)))
+    return undefined
   // A copy is treated like one of a volume whose node is lost, so the rules for a failover apply.
   const isCopy = isUnchangedCopy(best)
   const homeId = isCopy ? (best.otherNodeId ?? best.nodeId) : best.nodeId

@@ -3,6 +3,7 @@
  * reads only the node's replica, so it also guards the restarts of a node that is cut off.
  */
 import { features } from '../../store/features.ts'
+import { requiredVolumes } from '../../store/specs/compose-mounts.ts'
 import { slotVolumesId, type SlotData, type VolumeClaim } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy, type VolumeReport } from '../../store/tables/volumes.ts'
@@ -58,6 +59,28 @@ export function checkStart(
   task: Task,
   found: FoundVolumes,
   verified?: readonly string[],
+): StartVerdict {
+  const verdict = checkClaims(store, task, found, verified)
+  if (verdict.type === 'wait') return verdict
+  const missing = requiredVolumes(store, task.spec).filter((name) => !found.get(name))
+  if (missing.length === 0) return verdict
+  const claims = findSlotData(volumeView(store), task)?.claims ?? []
+  const awaited = missing.filter(
+    (name) => !claims.some((claim) => claim.name === name && claim.choice === 'empty'),
+  )
+  if (awaited.length === 0) return verdict
+  const reason =
+    `waiting for its data: node ${hostnameOf(store, task.nodeId)} does not have the external ` +
+    `${formatVolumes(awaited)}; create, copy or restore it there`
+  // No data has been lost, so there is nothing to fail over to or to accept.
+  return { type: 'wait', reason, volumes: [] }
+}
+
+function checkClaims(
+  store: StoreView,
+  task: Task,
+  found: FoundVolumes,
+  verified: readonly string[] | undefined,
 ): StartVerdict {
   const view = volumeView(store)
   const service = store.get('services', task.serviceId)

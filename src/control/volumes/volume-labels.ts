@@ -1,5 +1,7 @@
 /** Checks a service's `skein.volumes` labels against the rest of its spec and against the swarm. */
 import { PER_NODE } from '../../store/specs/local-volume.ts'
+import { features, requiredRelease } from '../../store/features.ts'
+import { isRequiredVolume } from '../../store/specs/compose-mounts.ts'
 import { MOVE_SETTING, PIN_SETTING, dataPolicy } from '../../store/specs/data-policy.ts'
 import { VOLUMES_LABEL, VOLUME_COPY_LABEL } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
@@ -64,6 +66,7 @@ export function volumeLabelWarnings(store: StoreView, spec: ServiceSpec): readon
       return `label ${label} has no effect until the swarm has a second node`
     }),
     ...unusedLimitWarnings(spec),
+    ...externalVolumeWarnings(store, spec),
     ...sharingWarnings(store, spec),
   ]
 }
@@ -72,6 +75,17 @@ function unusedLimitWarnings(spec: ServiceSpec): string[] {
   return (dataPolicy(spec).onLoss === 'wait' ? limitLabels(spec) : []).map(
     (label) => `label ${label} has no effect, because a pinned service never fails over`,
   )
+}
+
+function externalVolumeWarnings(store: StoreView, spec: ServiceSpec): string[] {
+  if (features(store).requiredVolumes) return []
+  return localMounts(spec.TaskTemplate)
+    .filter(isRequiredVolume)
+    .map(
+      ({ Source: name }) =>
+        `service ${spec.Name} may start on an empty volume ${name} until all nodes have Skein ` +
+        `${requiredRelease('requiredVolumes')} or later; constrain it to the node that has the volume`,
+    )
 }
 
 /** Suggests pinning a new single-replica service that has local data. */

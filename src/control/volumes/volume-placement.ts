@@ -25,6 +25,7 @@ import { completeCopies } from './copy-records.ts'
 import { STILL_STOPPING, homeAt, waitingFor, type Home } from './home.ts'
 import { ageText, copyText, hostnameOf, moveText } from './move-text.ts'
 import { allowsNode, partnersOf, sharersOf, type Partner } from './partners.ts'
+import { requiredHome } from './required-volumes.ts'
 import { ownersOf } from './shared-volumes.ts'
 import { formatVolumes, hasStarted } from './task-volumes.ts'
 import { canGather, policyOf } from './volume-policy.ts'
@@ -57,7 +58,7 @@ export function findHome(plan: Plan, service: Service, task: Task): Home | undef
   const paired = pairHome(plan, service, task)
   if (paired !== undefined || !hasLocalData(plan, task)) return paired
   const data = findSlotData(plan, task)
-  if (data === undefined) return firstHome(plan, service, task)
+  if (data === undefined) return firstHome(plan, service, task) ?? requiredHome(plan, service, task)
   const slot = claimantOf(plan, service, task, data)
   return movingHome(slot) ?? (mayLeave(slot) ? nextHome(slot) : stayingHome(slot))
 }
@@ -75,7 +76,8 @@ function nextHome(slot: Claimant): Home | undefined {
   const other = followPartner(slot) ?? startingHome(plan, service, task) ?? copyHome(slot)
   if (other === undefined && home.obstacle === undefined) return home
   if (other === undefined && policy.onLoss !== 'copy-or-empty') return awaitedHome(slot)
-  return delayedHome(slot) ?? other
+  const next = delayedHome(slot) ?? other
+  return startsAfresh(slot.data) ? next : (next ?? requiredHome(plan, service, task))
 }
 
 function mayLeave({ plan, service, task, data, home, policy }: Claimant): boolean {

@@ -14,7 +14,7 @@ import { noFiles } from '../posted/no-files.ts'
 import { replaceBinds } from './bind-mounts.ts'
 import type { PathSurvey } from './host-placement.ts'
 import { StackDraft, type SwarmFacts } from './stack-draft.ts'
-import { deployedSubpathOf } from '../../store/specs/compose-mounts.ts'
+import { deployedSubpathOf, isRequiredVolume } from '../../store/specs/compose-mounts.ts'
 import { at } from '../../base/assert.ts'
 import { replacedVolumes } from './data-conflicts.ts'
 import { unpackArchive } from '../../runtime/shared/deployed-files.ts'
@@ -27,6 +27,7 @@ class Project {
   /** The paths of each node, or undefined while it is down. */
   nodes: Record<string, string[] | undefined> = { a: [], b: [] }
   swarm: SwarmFacts = { services: [], tasks: [], volumes: [] }
+  volumes = {}
   isUploaded = false
 
   constructor(t: ExecutionContext, files: Record<string, string | Buffer> = {}) {
@@ -57,7 +58,7 @@ class Project {
     ])
     const file = this.write(
       'c.yml',
-      JSON.stringify({ include, services: Object.fromEntries(entries) }),
+      JSON.stringify({ include, services: Object.fromEntries(entries), volumes: this.volumes }),
     )
     const environment = { HOME: join(this.directory, 'home') }
     const read = loadStack([file], { access: localFiles, environment, dialect: 'compose' })
@@ -297,4 +298,24 @@ test('a service with a standby and its jobs are not pinned, and its host paths a
   await t.throwsAsync(project.deploy({ other: { volumes: ['/srv/a:/a'], labels } }), {
     message: /cannot be copied to a standby/,
   })
+})
+
+test('an external volume is refused only if every node says that it lacks it', async (t) => {
+  const project = new Project(t)
+  project.volumes = { data: { external: true, name: 'old' } }
+  const db = ['data:/data']
+  await t.throwsAsync(project.deploy({ db }), { message: /no node has the external volume "old"/ })
+  project.swarm = { ...project.swarm, silences: ['node b did not list its volumes: it is down'] }
+  const first = await project.deploy({ db })
+  t.regex(first.text, /db waits for this external volume; node b did not list/)
+  const spec = at(first.specs, 0)
+  t.true(spec.TaskTemplate.ContainerSpec.Mounts?.every(isRequiredVolume))
+  t.like(await project.deploy({ db }), { specs: first.specs, text: '' })
+
+  // The mount of an earlier release stays as it is, so that its task is not restarted.
+  const Mounts = [{ Type: 'volume', Source: 'old', Target: '/data', VolumeOptions: {} } as const]
+  const ContainerSpec = { ...spec.TaskTemplate.ContainerSpec, Mounts }
+  const earlier = [{ ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } }]
+  project.run(earlier)
+  t.deepEqual((await project.deploy({ db })).specs, earlier)
 })

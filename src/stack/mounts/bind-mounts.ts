@@ -1,10 +1,14 @@
-/** Makes the bind mounts of a Compose file work in a swarm (docs/internals/compose-mounts.md). */
+/**
+ * Makes the bind mounts and external volumes of a Compose file work in a swarm
+ * (docs/internals/compose-mounts.md).
+ */
 import { SwarmError } from '../../base/errors.ts'
 import { filterQuery, type SwarmApi } from '../../client/swarm-api.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import { stackFilters } from '../objects.ts'
 import { NOTHING_DEPLOYED } from '../validation.ts'
 import type { Content } from './archives.ts'
+import { externalMounts, planExternalVolumes } from './external-volumes.ts'
 import { planHostBinds } from './host-binds.ts'
 import { pathSurvey, type PathSurvey } from './host-placement.ts'
 import { planLocalBinds } from './local-binds.ts'
@@ -24,15 +28,16 @@ export async function planBindMounts(
   loaded: LoadedStack,
   name: string,
 ): Promise<MountPlan> {
-  if (loaded.stack.dialect !== 'compose' || bindsOf(loaded).length === 0) {
+  const mounts = [...bindsOf(loaded), ...externalMounts(loaded)]
+  if (loaded.stack.dialect !== 'compose' || mounts.length === 0) {
     return { loaded, notices: [], uploads: new Map() }
   }
   const services = await api.services(filterQuery(stackFilters(name)))
   const filters = { service: services.map(({ ID }) => ID), 'desired-state': ['running'] }
   const tasks = services.length === 0 ? [] : await api.tasks(filterQuery(filters))
-  const { Volumes: volumes } = await api.client.request('GET /skein/volumes')
+  const { Volumes: volumes, Warnings: silences } = await api.client.request('GET /skein/volumes')
   return await replaceBinds(
-    new StackDraft(loaded, name, { services, tasks, volumes }),
+    new StackDraft(loaded, name, { services, tasks, volumes, silences }),
     pathSurvey(api),
   )
 }
@@ -41,6 +46,7 @@ export async function replaceBinds(draft: StackDraft, survey: PathSurvey): Promi
   const { local = [], host = [] } = Object.groupBy(bindsOf(draft.loaded), ({ mount }) =>
     mount.localSource === undefined ? 'host' : 'local',
   )
+  planExternalVolumes(draft)
   await planLocalBinds(draft, local)
   await planHostBinds(draft, host, survey)
   if (draft.problems.length > 0) throw deploymentError(draft.problems)

@@ -30,6 +30,8 @@ export interface SwarmFacts {
   /** The stack's tasks that should be running. */
   readonly tasks: readonly TaskJson[]
   readonly volumes: readonly ListedVolumeJson[]
+  /** One sentence for each node that did not list its volumes. */
+  readonly silences?: readonly string[]
 }
 
 export function bindsOf({ stack }: LoadedStack): Bind[] {

@@ -1,10 +1,12 @@
 /**
- * The volume labels with which `skein deploy` replaces bind mounts
+ * The volume labels with which `skein deploy` replaces bind mounts and marks external volumes
  * (docs/internals/compose-mounts.md). They are labels because the docker CLI drops unknown fields
  * when it updates a service.
  */
 import { posix } from 'node:path'
-import type { MountSpec } from './spec.ts'
+import { features } from '../features.ts'
+import type { FormatSource } from '../format.ts'
+import type { MountSpec, TaskSpec } from './spec.ts'
 
 /** Names the archive that fills a new volume, or is {@link UPLOAD}. */
 export const FILES_LABEL = 'skein.files'
@@ -20,6 +22,9 @@ export const UPLOAD = 'upload'
 
 /** Marks an anchor: a volume that is never mounted, and stands for this path on its node. */
 export const HOST_PATH_LABEL = 'skein.host-path'
+
+/** Marks a volume that the file declares as external. It must exist, and is never created. */
+export const REQUIRED_LABEL = 'skein.external'
 
 /** Maximum size of an archive before compression. A node holds it in memory to unpack it. */
 export const ARCHIVE_BYTES_MAX = 16 * 1024 * 1024
@@ -50,6 +55,16 @@ export function anchoredPathOf(mount: MountSpec): string | undefined {
 
 export function isComposeMount(mount: MountSpec): boolean {
   return (archiveOf(mount) ?? anchoredPathOf(mount)) !== undefined
+}
+
+export function isRequiredVolume(mount: MountSpec): boolean {
+  return labelOf(mount, REQUIRED_LABEL) !== undefined
+}
+
+/** Returns the names of the volumes that must exist, once every node is able to report them. */
+export function requiredVolumes(store: FormatSource, { ContainerSpec }: TaskSpec): string[] {
+  const names = (ContainerSpec.Mounts ?? []).filter(isRequiredVolume).flatMap((m) => m.Source ?? [])
+  return names.length > 0 && features(store).requiredVolumes ? names : []
 }
 
 function labelOf(
