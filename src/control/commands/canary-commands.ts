@@ -34,8 +34,10 @@ type UpdateFields = Pick<Service, 'amendsUpdate' | 'updateStatus' | 'updatedFrom
  */
 export function updateFields(store: StoreView, service: Service, next: ServiceSpec): UpdateFields {
   const { spec, previousSpec = spec, canary, updateStatus } = service
-  const ordinary = rollbackTargetFields(store, service, next)
-  const fields: UpdateFields = canary === undefined ? ordinary : { amendsUpdate: true, ...ordinary }
+  const fields = {
+    ...canaryAmendment(store, service, next),
+    ...rollbackTargetFields(store, service, next),
+  }
   if (!wantsCanaries(store, next) || service.awaitedVolumes !== undefined) return fields
   assertSameSharedSettings(spec, next)
   if (hasSameTasks(spec, next)) {
@@ -50,8 +52,18 @@ export function updateFields(store: StoreView, service: Service, next: ServiceSp
   return { ...kept, canary: { state: 'updating', sinceIndex: canary?.sinceIndex ?? store.index } }
 }
 
+/**
+ * Keeps an unpromoted spec from being the rollback target. After a rollback, only the status marks
+ * the previous spec as unpromoted, so an update that clears the status must discard that spec too.
+ */
+function canaryAmendment(store: StoreView, service: Service, next: ServiceSpec): UpdateFields {
+  if (service.canary !== undefined) return { amendsUpdate: true }
+  const discards = wouldSkipCanaries(store, service) && hasSameTasks(service.spec, next)
+  return discards ? { amendsUpdate: 'rollback' } : {}
+}
+
 /** Whether a rollback would undo another one, and so update every task without canaries. */
-export function wouldSkipCanaries(store: StoreView, service: Service): boolean {
+function wouldSkipCanaries(store: StoreView, service: Service): boolean {
   const undone = service.canary === undefined ? unpromotedSpec(service) : undefined
   return undone !== undefined && wantsCanaries(store, undone) && !hasSameTasks(undone, service.spec)
 }
