@@ -6,8 +6,6 @@
 export const KNOWN_FAILURES = {
   'half-deployed':
     'a deployment whose client has failed or was cut off stays half done, and status --check passes',
-  'managers-at-one-site':
-    'a site whose manager was replaced during an outage stays without one when it returns',
   'kept-volume-fills-disk':
     'the volume that a takeover keeps leaves no space for the next copy, so the pair has no standby',
 } as const

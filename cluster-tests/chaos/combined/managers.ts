@@ -24,23 +24,22 @@ export function untilReplaced(world: World, survivor: Machine, lost: Machine): P
   })
 }
 
-/** Checks the number of managers once all nodes are back, and then undoes the replacements. */
+/** Checks the managers' number and sites once all nodes are back, and then undoes the replacements. */
 export async function restoreManagers(world: World): Promise<void> {
   const planned = new Set(MANAGERS.map((index) => world.machine(index).name))
-  await eventually(world, 'the number of managers returns', async () => {
+  await eventually(world, 'the number and spread of the managers return', async () => {
     const manager = await findManager(world)
     await labelNodes(world, manager)
     const managers = await listManagers(manager)
     // An empty machine joins as a manager, even if its predecessor has been replaced.
     const surplus = managers.length - planned.size
     if (surplus < 0 || surplus > (world.hasLostNode ? 1 : 0)) return [describe(managers)]
+    if (new Set(managers.map(({ Name }) => siteOf(Name))).size === 1) return [describe(managers)]
     world.tally.add(
       'managers',
       'replaced',
       managers.filter(({ Name }) => !planned.has(Name)).length,
     )
-    if (new Set(managers.map(({ Name }) => siteOf(Name))).size === 1)
-      world.reportKnownFailure('managers-at-one-site', describe(managers))
     return []
   })
   await eventually(world, 'an operator can choose the managers', async () => {

@@ -1,11 +1,15 @@
 /** Reports the progress of manager replacement, and a lack of candidates for it. */
-import { pluralise } from '../../base/wording.ts'
+import { nameList, pluralise } from '../../base/wording.ts'
+import { roleDependents } from '../../control/commands/role-dependents.ts'
 import { growthStep, isAvailableCandidate } from '../../store/specs/manager-target.ts'
 import { managerTarget } from '../../store/specs/manager-target.ts'
 import { CANDIDATE, MANAGER_LABEL } from '../../store/specs/node-labels.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Problem } from './problem.ts'
+
+/** The most candidates that a reason names. */
+const OBSTACLES_MAX = 3
 
 export function repairProblems(store: StoreView): Problem[] {
   return [...candidateProblems(store), ...store.list('nodes').flatMap(formerManagerProblems)]
@@ -15,8 +19,18 @@ export function repairProblems(store: StoreView): Problem[] {
 export function targetSummary(store: StoreView): string {
   const target = managerTarget(store)
   if (target === undefined) return ''
+  return ` (target ${target.count}, ${pluralise(surveyCandidates(store).available, 'candidate')})`
+}
+
+/** Counts the candidates that may be promoted, and says which services hold back the others. */
+function surveyCandidates(store: StoreView): { available: number; obstacles: string[] } {
   const candidates = store.list('nodes').filter(isAvailableCandidate)
-  return ` (target ${target.count}, ${pluralise(candidates.length, 'candidate')})`
+  const obstacles = candidates.flatMap((node) => {
+    const names = roleDependents(store, [node], 'worker').map(({ spec }) => spec.Name)
+    if (names.length === 0) return []
+    return `${node.description.hostname} must stay a worker for ${nameList(names.toSorted())}`
+  })
+  return { available: candidates.length - obstacles.length, obstacles }
 }
 
 function candidateProblems(store: StoreView): Problem[] {
@@ -24,14 +38,15 @@ function candidateProblems(store: StoreView): Problem[] {
   if (target === undefined) return []
   const nodes = store.list('nodes')
   const { length: managers } = nodes.filter(({ spec }) => spec.Role === 'manager')
-  const { length: available } = nodes.filter(isAvailableCandidate)
+  const { available, obstacles } = surveyCandidates(store)
   const isShort = managers < target.count
   const needed = isShort ? growthStep(managers) : 1
   if (available >= needed || managers > target.count) return []
-  const Reason = isShort
+  const shortage = isShort
     ? `the swarm has ${managers} of ${target.count} managers, and needs ` +
       `${pluralise(needed - available, 'more candidate')} before it promotes any`
     : 'no candidate is available to replace a manager'
+  const Reason = [shortage, ...obstacles.toSorted().slice(0, OBSTACLES_MAX)].join('; ')
   const Advice =
     'label a trusted worker that is ready and has free disk space: ' +
     `skein node update --label-add ${MANAGER_LABEL}=${CANDIDATE} NODE; ` +

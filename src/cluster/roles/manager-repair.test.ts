@@ -5,31 +5,25 @@ import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
 import { TEST_SEED } from '../../base/testing/seed.ts'
-import type { Index, MemberProgress } from '../../raft/index.ts'
 import { withRole } from '../../store/demotion.ts'
 import { Store } from '../../store/store.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { clusterDraft, nodeDraft, writeTo } from '../../store/testing/fixtures.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
-import type { SwarmRaft } from '../swarm-raft.ts'
+import { CERTIFIED, RoleModel } from '../testing/role-model.ts'
 import { ManagerRepair } from './manager-repair.ts'
-import { nextRoleStep } from './role-steps.ts'
 
 const HOUR_MS = 3_600_000
 const LABELS = { 'skein.manager': 'candidate' }
-const CERTIFIED = { certificate: Uint8Array.of(1) }
 
 /** Each node is a letter, and all have the candidate label. Node `a` leads. */
-class World {
-  readonly store = new Store()
-  readonly voters: Set<string>
-  readonly dead = new Set<string>()
-  readonly lagging = new Set<string>()
+class World extends RoleModel<Store> {
   nowMs = 0
   #repair = this.#newRepair()
 
   constructor(managers: string, workers: string, count = managers.length) {
-    this.voters = new Set(managers)
+    const store = new Store()
+    super(store, (action) => writeTo(store, action), managers.split(''))
     writeTo(this.store, {
       type: 'create',
       table: 'cluster',
@@ -44,37 +38,13 @@ class World {
     }
   }
 
-  get configuration(): SwarmRaft['configuration'] {
-    const servers = this.store.list('nodes').map(({ id }) => {
-      return { id, address: id, suffrage: this.voters.has(id) ? 'voter' : 'learner' } as const
-    })
-    return { servers, index: this.store.index, joint: false }
-  }
-
   /** The number of voters that may still fail. */
   get tolerance(): number {
     return this.voters.difference(this.dead).size - Math.floor(this.voters.size / 2) - 1
   }
 
-  /** The managers and the voters, such as `abcd/abc`. */
-  get roles(): string {
-    const managers = this.store.list('nodes').filter(({ spec }) => spec.Role === 'manager')
-    const groups = [managers.map(({ id }) => id), [...this.voters]]
-    return groups.map((ids) => ids.toSorted().join('')).join('/')
-  }
-
-  readonly progressOf = (id: string): MemberProgress | undefined => {
-    if (this.dead.has(id)) return undefined
-    const match = this.store.index as Index
-    return { match, behind: this.lagging.has(id) ? 999 : 0, recentActive: true, mode: 'replicate' }
-  }
-
   node(id: string): Node {
     return defined(this.store.get('nodes', id), id)
-  }
-
-  put({ meta, ...object }: Node): void {
-    writeTo(this.store, { type: 'update', table: 'nodes', object, version: meta.version })
   }
 
   label(id: string, Labels: Record<string, string>): void {
@@ -98,21 +68,6 @@ class World {
 
   async plan(): Promise<void> {
     await this.#repair.pass(new AbortController().signal)
-  }
-
-  step(): void {
-    const group = { ...this.configuration, self: 'a', progressOf: this.progressOf }
-    const step = nextRoleStep(this.store.list('nodes'), group)
-    if (step?.type === 'certify') this.put({ ...step.node, ...CERTIFIED })
-    if (step?.type === 'addVoter') this.voters.add(step.node.id)
-    if (step?.type === 'demoteVoter') this.voters.delete(step.id)
-    if (step?.type === 'moveVotes') {
-      for (const { id } of step.to) this.voters.add(id)
-      for (const { id } of step.from) this.voters.delete(id)
-    }
-    if (step?.type !== 'uncertify') return
-    const { certificate: _removed, ...node } = step.node
-    this.put(node)
   }
 
   /** Lets time pass, and returns the roles that follow, up to `last`. */
@@ -200,6 +155,13 @@ test('a manager regains its vote if it returns after its successor has failed', 
   t.deepEqual(await world.run(), ['abc/abc'])
 })
 
+test('a manager that regains its vote before it is demoted keeps its role', async (t) => {
+  const world = await replacing('abcd/abd')
+  world.set('c', 'ready')
+  world.step()
+  t.deepEqual(await world.run(), ['abc/abcd', 'abc/abc'])
+})
+
 test('a node cannot nominate itself, and a manager is not demoted without a successor', async (t) => {
   const world = new World('abc', 'd')
   world.label('d', {})
@@ -248,12 +210,58 @@ test("candidates come from the lost manager's site, or else from the emptiest on
   }
 })
 
+/** Only the workers have the candidate label. Each digit is the site of one node. */
+function withSites(managers: string, workers: string, sites: string): World {
+  const world = new World(managers, workers)
+  for (const [at, id] of (managers + workers).split('').entries())
+    world.label(id, { ...(workers.includes(id) && LABELS), 'skein.site': sites.charAt(at) })
+  return world
+}
+
+test('a site gets its manager back once it has been up for a full hour', async (t) => {
+  const world = withSites('abc', 'd', '1231')
+  world.set('c', 'down')
+  t.is((await world.run(HOUR_MS)).at(-1), 'abd/abd')
+  world.set('c', 'ready')
+  t.deepEqual(await world.run(HOUR_MS - 1), [])
+  world.set('c', 'down')
+  world.set('c', 'ready')
+  t.deepEqual(await world.run(HOUR_MS - 1), [])
+  t.deepEqual(await world.run(1), ['abcd/abd', 'abcd/abcd', 'abc/abcd', 'abc/abc'])
+  t.deepEqual(await world.run(HOUR_MS), [])
+})
+
+const RETURNS: readonly (readonly [string, (world: World) => void, string])[] = [
+  ['goes to another candidate there', (world) => world.set('c', 'down'), 'abe/abe'],
+  ['waits while a manager lags', (world) => void world.lagging.add('b'), 'abd/abd'],
+  ['needs a candidate', (world) => ['c', 'e'].forEach((id) => world.label(id, {})), 'abd/abd'],
+  ['is only taken from a candidate', (world) => world.label('d', { 'skein.site': '1' }), 'abd/abd'],
+]
+
+for (const [title, change, expected] of RETURNS) {
+  test(`the role of a returning site ${title}`, async (t) => {
+    const world = withSites('abc', 'de', '12313')
+    for (const id of 'ce') world.set(id, 'down')
+    await world.run(HOUR_MS)
+    for (const id of 'ce') world.set(id, 'ready')
+    change(world)
+    await world.run(HOUR_MS)
+    t.is(world.roles, expected)
+  })
+}
+
+test('managers do not move to a site that has never had one', async (t) => {
+  const world = withSites('abc', 'd', '1112')
+  world.label('b', { ...LABELS, 'skein.site': '1' })
+  t.deepEqual(await world.run(HOUR_MS), [])
+})
+
 test('no step lowers the fault tolerance or makes the quorum depend on a candidate', async (t) => {
   const random = seededRandom(TEST_SEED)
   let promotions = 0
   for (let round = 0; round < 16; round += 1) {
     const count = round % 2 === 0 ? 3 : 5
-    const world = new World('abcdefgh'.slice(0, count), 'abcdefgh'.slice(count))
+    const world = withSites('abcdefgh'.slice(0, count), 'abcdefgh'.slice(count), '01201201')
     for (let turn = 0; turn < 150; turn += 1) {
       const id = 'bcdefgh'.charAt(random.integer(14))
       const mayDie = world.tolerance > 0 || !world.voters.has(id)
@@ -271,7 +279,16 @@ test('no step lowers the fault tolerance or makes the quorum depend on a candida
     }
     for (const id of world.dead) world.set(id, 'ready')
     await world.run()
+    await world.run(HOUR_MS)
+    await world.run(HOUR_MS)
     t.regex(world.roles, new RegExp(`^(\\w{${count}})/\\1$`))
+    const sites = [...world.voters].map((id) => world.node(id).spec.Labels?.['skein.site'])
+    const sizes = [...Map.groupBy(sites, String).values()].map(({ length }) => length)
+    t.deepEqual(
+      sizes.toSorted((a, b) => a - b),
+      count === 3 ? [1, 1, 1] : [1, 2, 2],
+    )
+    t.deepEqual(await world.run(HOUR_MS), [])
   }
   t.true(promotions > 0)
 })

@@ -1,12 +1,13 @@
 /** Runs `repair-plan.ts` on the leader, and measures its delays on the monotonic clock. */
 import type { ClockAndLog } from '../../base/components.ts'
+import { risksData, roleDependents } from '../../control/commands/role-dependents.ts'
 import { managerTarget } from '../../store/specs/manager-target.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Proposer, UpdateAction } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { PROMOTION_BEHIND_MAX, ROLE_RETRY_MS } from '../limits.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
-import { planRepair, type Repair, type RepairFacts } from './repair-plan.ts'
+import { planRepair, returnedCandidates, type Repair, type RepairFacts } from './repair-plan.ts'
 import { votersOf } from './votes.ts'
 
 /** Leaves a user time to promote one node after demoting another. */
@@ -14,7 +15,7 @@ const GROWTH_DELAY_MS = 60_000
 const PROMOTION_TIMEOUT_MS = 300_000
 /** Each attempt replaces the data key, so a candidate that was too slow is skipped this long. */
 const LATE_HOLD_MS = 3_600_000
-/** Raft's progress does not wake the loop, so it polls while a manager is down or missing. */
+/** Raft's progress and tasks do not wake the loop, so it polls while a repair may become due. */
 const POLL_MS = 5_000
 
 const AUDITED_COMMANDS: Readonly<Record<Repair['type'], string>> = {
@@ -35,7 +36,7 @@ interface Components extends ClockAndLog {
 export class ManagerRepair {
   readonly #components: Components
   readonly #self: string
-  /** When this node first saw each current outage, promotion or shortage. */
+  /** When this node first saw each current outage, return, promotion or shortage. */
   #sinceMs = new Map<string, number>()
   /** By node ID, when a candidate that was too slow may be tried again. */
   readonly #heldUntilMs = new Map<string, number>()
@@ -72,7 +73,8 @@ export class ManagerRepair {
     const pending = managers.filter(({ promotion }) => promotion !== undefined)
     const shortage = ['shortage', ...managers.map(({ id }) => id)].join()
     const keys = [
-      ...managers.filter(({ status }) => status.state === 'down').map(outageKey),
+      ...managers.filter(({ status }) => status.state === 'down').map(stateKey),
+      ...returnedCandidates(nodes).map(stateKey),
       ...pending.map(promotionKey),
       ...(managers.length < count ? [shortage] : []),
     ]
@@ -90,7 +92,9 @@ export class ManagerRepair {
       target,
       voters: new Set(votersOf(this.#components)),
       isFollowing: ({ id }) => this.#isFollowing(id),
-      isOverdue: (node) => ageMs(outageKey(node)) >= timeoutMs,
+      hasLasted: (node) => ageMs(stateKey(node)) >= timeoutMs,
+      isNeededAs: (role, group) => roleDependents(store, group, role).length > 0,
+      risksData: (node) => risksData(store, node),
       isLate: ({ id }) => this.#heldUntilMs.has(id),
       mayGrow: ageMs(shortage) >= Math.min(GROWTH_DELAY_MS, timeoutMs),
     }
@@ -105,9 +109,9 @@ export class ManagerRepair {
   }
 }
 
-/** The index distinguishes two outages of a node that returned while this node was not leading. */
-function outageKey({ id, status }: Node): string {
-  return `outage ${id} ${status.sinceIndex}`
+/** The index reveals changes of state that happened while this node was not leading. */
+function stateKey({ id, spec, status }: Node): string {
+  return `${spec.Role} ${status.state} ${id} ${status.sinceIndex}`
 }
 
 function promotionKey({ id, specVersion }: Node): string {

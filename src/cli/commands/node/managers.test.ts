@@ -66,6 +66,15 @@ test('the number of managers is validated, shown, and kept by clients that omit 
   t.is((await run('status --check')).exitCode, 0)
 })
 
+test('status names the service that keeps a candidate from being promoted', async (t) => {
+  const { run } = await start(t, ['b', 'c', 'd'])
+  await run('node promote node-b node-c')
+  await run('node update --label-add skein.manager=candidate node-d')
+  await run('service create -d --no-resolve-image --name db --constraint node.role==worker db:1')
+  await run('swarm update --managers 3')
+  t.regex((await run('status')).out, /0 candidates.*node-d must stay a worker for db/s)
+})
+
 test('without a leader, a node that cannot be reached is shown as unknown', async (t) => {
   const { run, swarm, loseContact } = await start(t)
   loseContact()
