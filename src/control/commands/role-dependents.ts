@@ -2,8 +2,8 @@
  * Finds the services that depend on a node's role through a `node.role` constraint. The swarm asks
  * before it changes a role by itself (`cluster/roles/repair-plan.ts`).
  */
+import { dataPolicy } from '../../store/specs/data-policy.ts'
 import { siteOf } from '../../store/specs/node-labels.ts'
-import { isPinned, movesVolumes } from '../../store/specs/service-labels.ts'
 import { isPerSite } from '../../store/specs/site-replicas.ts'
 import { wantsStandby } from '../../store/specs/standby.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -40,8 +40,8 @@ export function roleDependents(store: StoreView, nodes: readonly Node[], role: R
  * service that waits for its data, or moves it, only needs the node to regain its role afterwards.
  */
 export function risksData(store: StoreView, manager: Node): boolean {
-  return roleDependents(store, [manager], 'manager').some(({ id, spec: { Labels } }) => {
-    if (isPinned(Labels) || movesVolumes(Labels) || wantsStandby(Labels)) return false
+  return roleDependents(store, [manager], 'manager').some(({ id, spec }) => {
+    if (dataPolicy(spec).onDrain !== 'leave') return false
     return hasData(store, manager, id) && store.find('tasks', 'serviceId', id).some(shouldRun)
   })
 }

@@ -3,7 +3,8 @@
  * each obstacle on one node. It becomes a suggestion only if a trial with the scheduler's filters
  * (`trial.ts`) places at least one more task than the swarm as it is.
  */
-import { isPinned, movesVolumes } from '../../store/specs/service-labels.ts'
+import { requiredVolumes } from '../../store/specs/compose-mounts.ts'
+import { dataPolicy } from '../../store/specs/data-policy.ts'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { at } from '../../base/assert.ts'
 import { buildRequirements } from '../scheduler/filters.ts'
@@ -140,9 +141,9 @@ function newNodes(situation: Situation): Candidate[] {
 
 /** Returns the option of leaving the data behind, if pinned tasks are waiting for their node. */
 function escapes({ plan, service, demands }: Situation): Candidate[] {
-  const { Labels: labels } = service.spec
-  const isWaiting =
-    (isPinned(labels) || movesVolumes(labels)) && demands.some(({ isHome }) => isHome)
+  if (requiredVolumes(plan.store, service.spec.TaskTemplate).length > 0) return []
+  const { onDrain, hasStandby } = dataPolicy(service.spec)
+  const isWaiting = onDrain !== 'leave' && !hasStandby && demands.some(({ isHome }) => isHome)
   // A partner's label, a failover limit or the swarm's setting would keep them waiting.
   const unpinned = { ...service, spec: changedSpec(service.spec, { type: 'unpin' }) }
   const isFreed = plan.store.find('slotVolumes', 'serviceId', service.id).every((record) => {

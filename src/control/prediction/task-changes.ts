@@ -148,7 +148,7 @@ function describeVolumes(
   const isLeft =
     current?.nodeId !== task.nodeId || abandoned.some(({ nodeId }) => nodeId === before.nodeId)
   const service = predicted.get('services', task.serviceId)
-  if (!isLeft && service && policyOf(volumeView(predicted), service, after).mode === 'move')
+  if (!isLeft && service && policyOf(volumeView(predicted), service, after).onDrain === 'move')
     return { takenAlong: before.volumes }
   return { leftBehind: before, ...(usedCopy && { copyTakenMs: usedCopy.takenMs }) }
 }

@@ -37,7 +37,7 @@ export class SlotDataFacts {
   moveOf(task: Task): { readonly isCopying: boolean } | undefined {
     const { plan, service } = this.#context
     const data = findSlotData(plan, task)
-    if (policyOf(plan, service, data).mode !== 'move') return undefined
+    if (policyOf(plan, service, data).onDrain !== 'move') return undefined
     return { isCopying: data?.move?.phase === 'first-copy' }
   }
 

@@ -1,7 +1,7 @@
 /** Records the nodes and the volumes on which the slots' tasks have started. */
 import { isDeepStrictEqual } from 'node:util'
 import { features } from '../../store/features.ts'
-import { movesVolumes } from '../../store/specs/service-labels.ts'
+import { dataPolicy } from '../../store/specs/data-policy.ts'
 import { includes } from '../../store/specs/volume-version.ts'
 import type { Service } from '../../store/tables/services.ts'
 import {
@@ -134,7 +134,7 @@ export function maybeRecordFound(plan: Plan, task: Task): boolean {
 function nextTask(plan: Plan, service: Service, tasks: readonly Task[]): Task | undefined {
   const last = tasks.findLast(hasStarted)
   if (features(plan.store).volumeIdentities) return tasks.findLast(shouldRun) ?? last
-  return last ?? (movesVolumes(service.spec.Labels) ? tasks.at(-1) : undefined)
+  return last ?? (dataPolicy(service.spec).onDrain === 'move' ? tasks.at(-1) : undefined)
 }
 
 function afterStart(plan: Plan, before: SlotData | undefined, start: Start): SlotData {

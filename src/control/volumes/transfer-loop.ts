@@ -1,6 +1,6 @@
 /** Declares the volume loop (`transfers/`), which the leader loads once a slot needs it. */
 import type { Loop } from '../../store/loops/loop.ts'
-import { copySchedule } from '../../store/specs/service-labels.ts'
+import { dataPolicy } from '../../store/specs/data-policy.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { changedRecords, watchedCopies } from './copy-records.ts'
 import type { TransferComponents } from './transfers/interfaces.ts'
@@ -10,7 +10,7 @@ export function transferLoop(components: TransferComponents): Loop {
   const needsLoop = (record: SlotVolumes): boolean =>
     record.move !== undefined ||
     watchedCopies(store, record).length > 0 ||
-    copySchedule(store.get('services', record.serviceId)?.spec.Labels) !== undefined
+    dataPolicy(store.get('services', record.serviceId)?.spec ?? {}).copySchedule !== undefined
   return {
     name: 'volume transfers',
     runsOn: 'leader',

@@ -12,21 +12,14 @@ import { allowsNode, partnersOf, sharersOf, type RecordView } from './partners.t
 import { isCopyable } from './task-volumes.ts'
 import { nodesAt } from '../sites/site-slots.ts'
 
-export interface VolumePolicy extends DataPolicy {
-  /** Another name for `onDrain`. */
-  readonly mode: 'pin' | 'move' | 'default'
-}
-
-const MODES = { wait: 'pin', move: 'move', leave: 'default' } as const
-
 const NOWHERE = { nodeId: '', volumes: [] }
 
 export function policyOf(
   view: RecordView,
   service: Service,
   data: SlotData | undefined,
-): VolumePolicy {
-  if (data !== undefined && startsAfresh(data)) return { ...dataPolicy({}), mode: 'default' }
+): DataPolicy {
+  if (data !== undefined && startsAfresh(data)) return dataPolicy({})
   const { current, site } = data ?? { current: NOWHERE }
   const { nodeId, volumes } = current
   const members = [{ service, record: data }, ...(data ? sharersOf(view, service.spec, data) : [])]
@@ -39,8 +32,7 @@ export function policyOf(
     waitsForVolumes: view.store.cluster()?.spec.WaitForVolumes,
     allowsStandby: (spec) => allowsStandby(view.store, spec),
   })
-  const onDrain = mustGather(view, nodeId, members) ? 'move' : policy.onDrain
-  return { ...policy, onDrain, mode: MODES[onDrain] }
+  return mustGather(view, nodeId, members) ? { ...policy, onDrain: 'move' } : policy
 }
 
 /** Sealed options cannot be checked here, and to wait for the data is the safe choice. */

@@ -9,7 +9,7 @@ import type { Reporter } from './progress.ts'
 import { waitUntilClear } from './waiting.ts'
 import type { NodeJson } from '../../api/nodes/node-json.ts'
 import type { TaskJson } from '../../api/services/task-json.ts'
-import { wantsStandby } from '../../store/specs/standby.ts'
+import { dataPolicy } from '../../store/specs/data-policy.ts'
 
 const ENDED_STATES = new Set(['complete', 'shutdown', 'failed', 'rejected', 'remove', 'orphaned'])
 
@@ -80,9 +80,9 @@ export async function strandedData(
     const service = services.get(task?.ServiceID ?? '')
     if (task?.Slot === undefined || service === undefined || hasMoved) return []
     const volumes = nameList(localMounts(task.Spec).map(({ Source }) => Source ?? ''))
-    const policy = wantsStandby(service.Labels) ? 'move' : service.Labels?.[VOLUMES_LABEL]
-    if (volumes === '' || (policy === 'move' && willDrain)) return []
-    const fate = policy === 'pin' ? 'cannot run' : 'will start on another node'
+    const { onDrain } = dataPolicy(service)
+    if (volumes === '' || (onDrain === 'move' && willDrain)) return []
+    const fate = onDrain === 'wait' ? 'cannot run' : 'will start on another node'
     const advice = willDrain ? ` To take it along, first set the label ${VOLUMES_LABEL}=move.` : ''
     return `${service.Name}.${task.Slot} ${fate} without the data in ${volumes}.${advice}`
   })

@@ -13,11 +13,8 @@ import { driverOptions, localMounts, volumeNames } from '../../../control/volume
 import type { Mesh } from '../../../mesh/interfaces.ts'
 import { anchoredPathOf } from '../../../store/specs/compose-mounts.ts'
 import type { Labels, MountSpec } from '../../../store/specs/spec.ts'
-import {
-  COPY_AGE_LABEL,
-  copyIntervalMs,
-  maxCopyAgeMs,
-} from '../../../store/specs/volume-failover.ts'
+import { COPY_AGE_LABEL } from '../../../store/specs/volume-failover.ts'
+import { dataPolicy, type DataPolicy } from '../../../store/specs/data-policy.ts'
 import { includes, type VolumeVersion } from '../../../store/specs/volume-version.ts'
 import { slotVolumesId, type VolumeClaim } from '../../../store/tables/slot-volumes.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
@@ -86,6 +83,10 @@ export class PairData {
 
   get record(): PairRecord | undefined {
     return this.#components.records.get(this.#local.pair.id)
+  }
+
+  get policy(): DataPolicy {
+    return dataPolicy({ Labels: this.labels })
   }
 
   get labels(): Labels | undefined {
@@ -193,11 +194,11 @@ export class PairData {
 
   /** `graceMs` does not count towards the age. */
   withAgeLimit(copy: PairCopy, graceMs = 0): PairCopy {
-    const limitMs = maxCopyAgeMs(this.labels)
+    const limitMs = this.policy.maxCopyAgeMs
     const ageMs = this.#ageMs()
     if (copy.state !== 'current') return copy
     if (ageMs <= limitMs + graceMs) {
-      if (ageMs <= copyIntervalMs(this.labels) + OVERDUE_MS) return copy
+      if (ageMs <= this.policy.standbyIntervalMs + OVERDUE_MS) return copy
       const isConnected = this.#local.partner !== undefined
       const cause = isConnected ? "the primary's task is healthy" : 'the two nodes are connected'
       return { ...copy, error: `the next copy is overdue; check that ${cause}` }
@@ -208,7 +209,7 @@ export class PairData {
 
   /** `graceMs` does not count towards the age. */
   isOld(graceMs: number): boolean {
-    return this.#ageMs() - graceMs > copyIntervalMs(this.labels) + OLD_MS
+    return this.#ageMs() - graceMs > this.policy.standbyIntervalMs + OLD_MS
   }
 
   /** Notes that both nodes had these volumes `ageMs` ago. */
@@ -221,7 +222,7 @@ export class PairData {
     // After a reboot, the standby must not mistake an unchanged copy for an old one.
     const lagMaxMs = this.#local.isPrimary ? Infinity : OLD_MS / 2
     const isRecent =
-      Math.abs(wallMs - takenMs) < Math.min(lagMaxMs, maxCopyAgeMs(this.labels) * STORED_AGE_SHARE)
+      Math.abs(wallMs - takenMs) < Math.min(lagMaxMs, this.policy.maxCopyAgeMs * STORED_AGE_SHARE)
     if (isRecent && isDeepStrictEqual(stored, { turn, volumes })) return
     await this.save({ turn, volumes, takenMs: wallMs })
   }

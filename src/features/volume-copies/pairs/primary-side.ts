@@ -6,7 +6,6 @@ import { SwarmError, errorText, isSwarmError, preconditionError } from '../../..
 import { hostnameOf } from '../../../control/volumes/move-text.ts'
 import { formatVolumes } from '../../../control/volumes/task-volumes.ts'
 import type { RequestOptions } from '../../../mesh/interfaces.ts'
-import { copyIntervalMs } from '../../../store/specs/volume-failover.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
 import { MeshCopier } from '../mesh-copier.ts'
 import { decodeMessage, type Message, type PairRequest } from '../messages.ts'
@@ -80,7 +79,7 @@ export class PrimarySide {
     this.#request = request
     const hasBecomeStuck = this.#followStuck(isStuck === true && verdict === 'run')
     const before = this.#situation
-    const intervalMs = copyIntervalMs(this.#data.labels)
+    const intervalMs = this.#data.policy.standbyIntervalMs
     const handOver = request && [request, task?.id]
     this.#situation = [verdict, handOver, partner?.turn, this.#writer?.id, intervalMs].join()
     return hasBecomeStuck || before !== this.#situation
@@ -103,7 +102,7 @@ export class PrimarySide {
   async pass(): Promise<number> {
     const { clock } = this.#components
     if (this.#data.fixedState()?.state === 'unneeded') return Infinity
-    const [startMs, intervalMs] = [clock.monotonicMs(), copyIntervalMs(this.#data.labels)]
+    const [startMs, intervalMs] = [clock.monotonicMs(), this.#data.policy.standbyIntervalMs]
     const { signal } = (this.#attempt = new AbortController())
     const finalCopy = this.#finalCopy
     try {
