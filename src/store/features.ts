@@ -177,6 +177,8 @@ const FIRST_FORMATS = {
   exposures: 5,
   /** A standby's node has its slot's backup too. An older node would try to run it. */
   standbyBackups: 5,
+  /** The leader can ask a standby to take over. An older node would never answer. */
+  requestedTakeovers: 5,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

@@ -146,14 +146,16 @@ export class Simulation {
     return this.#startedJobs.has(task.serviceId) ? report('complete') : undefined
   }
 
-  /** A standby that is ready takes over from a silent node, and any other one waits. */
+  /** A standby that is ready takes over on request or from a silent node. Any other one waits. */
   #standbyStatus(
     task: Task,
-    { pairId: id, partnerNodeId, turn }: TaskStandby,
+    { pairId: id, partnerNodeId, turn, isRequested }: TaskStandby,
   ): TaskStatus | undefined {
     const { status } = task
     const isAble = isTrying(task) || pairReportOf(task, id)?.isReady === true
-    if (!isAble || hasTakenOver(task) || this.#isReady(partnerNodeId)) return undefined
+    if (!isAble || hasTakenOver(task)) return undefined
+    if (!isRequested && this.#isReady(partnerNodeId))
+      return status.state === 'running' ? { ...status, state: 'shutdown' } : undefined
     return { ...status, state: 'running', pair: { id, turn: turn + 1, isReady: false } }
   }
 

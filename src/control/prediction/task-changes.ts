@@ -142,7 +142,7 @@ function describeVolumes(
   const before = findSlotData(volumeView(present), task)?.current
   if (before === undefined || before.nodeId === task.nodeId) return {}
   if (present.get('tasks', task.id)?.standby !== undefined)
-    return describeTakeover(present, task, before)
+    return describeTakeover({ present, predicted }, task, before)
   const after = findSlotData(volumeView(predicted), task)
   const { current, abandoned = [], usedCopy } = after ?? {}
   const isLeft =
@@ -154,12 +154,15 @@ function describeVolumes(
 }
 
 function describeTakeover(
-  store: StoreView,
+  { present, predicted }: Pick<Timelines, 'present' | 'predicted'>,
   { nodeId }: Task,
   leftBehind: VolumeLocation,
-): Pick<TaskChange, 'leftBehind' | 'copyTakenMs'> {
+): Pick<TaskChange, 'leftBehind' | 'copyTakenMs' | 'takenAlong'> {
+  // A primary that is up makes a final copy.
+  if (predicted.get('nodes', leftBehind.nodeId)?.status.state === 'ready')
+    return { takenAlong: leftBehind.volumes }
   const [copyTakenMs] = leftBehind.volumes.flatMap(
-    (name) => reportOf(store, nodeId, name)?.takenMs ?? [],
+    (name) => reportOf(present, nodeId, name)?.takenMs ?? [],
   )
   return { leftBehind, ...withoutUndefined({ copyTakenMs }) }
 }

@@ -111,6 +111,8 @@ export interface SlotVolumes extends StoredObject {
   readonly isNewcomer?: true
   /** Set if the current node was revoked, so that no member is trusted to have its data. */
   readonly isNodeRevoked?: true
+  /** The node of the slot's standby. It stays if the slot is removed before the pair has ended. */
+  readonly standbyNodeId?: string
   /** The names that a user has accepted to be other volumes than those of the slot's partners. */
   readonly separate?: readonly string[]
   /** The site that the slot is bound to. Requires `siteReplicas`, as does the next field. */

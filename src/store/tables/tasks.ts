@@ -104,6 +104,8 @@ export interface PairReport {
   readonly isPrimaryServing?: boolean
   /** Set if the standby has a reason to wait for longer than usual before it takes over. */
   readonly waitsLonger?: boolean
+  /** Set once the standby has given up on the leader's request to take over. */
+  readonly hasDeclined?: boolean
   /** The copy on which the primary has taken over, while its partner may hold later writes. */
   readonly rollback?: {
     readonly takenMs: number
@@ -121,6 +123,8 @@ export interface TaskStandby {
   /** The number of takeovers that the leader has adopted. */
   readonly turn: number
   readonly delayMs: number
+  /** Asks it to take over from `turn`, after a final copy. Requires `requestedTakeovers`. */
+  readonly isRequested?: true
 }
 
 /** A replacement of a running task's configs. */
