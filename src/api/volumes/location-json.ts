@@ -3,7 +3,7 @@
 /**
  * - `live`: a service uses it, or will when it next runs.
  * - `copy`, `leftover`: unchanged since it was copied here, or moved away from here.
- * - `abandoned`: a service left it behind and continued with other data.
+ * - `abandoned`: a service left it behind, or its live volume lacks writes that this one has.
  * - `unused`: the services use a volume of this name on another node.
  * - `standalone`: it belongs to no service.
  */

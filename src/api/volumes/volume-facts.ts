@@ -1,4 +1,5 @@
 /** Collects what the store knows about the volumes of all nodes. */
+import { unmergedVolumes } from '../../control/volumes/claims.ts'
 import { hasStarted, localMounts, volumeNames } from '../../control/volumes/task-volumes.ts'
 import { nameBeforeKept } from '../../store/specs/local-volume.ts'
 import type { SlotVolumes, VolumeLocation } from '../../store/tables/slot-volumes.ts'
@@ -81,11 +82,12 @@ function slotFacts(store: StoreView, record: SlotVolumes): VolumeFact[] {
       : slot > Math.max(1, spec?.Mode?.Replicated?.Replicas ?? 1)
   const rank = spec === undefined ? RANKS.finished : RANKS[isScaledDown ? 'scaledDown' : 'current']
   const used = { type: 'used', rank, service: spec?.Name } as const
+  const unmerged = unmergedVolumes(store, record).map(({ name, nodeId }) => ({ name, nodeId }))
   return [
     ...volumesAt(current).map((volume) => ({ ...volume, ...used })),
-    ...[...abandoned, ...renamed]
-      .flatMap(volumesAt)
-      .map((volume): VolumeFact => ({ ...volume, type: 'abandoned' })),
+    ...[...[...abandoned, ...renamed].flatMap(volumesAt), ...unmerged].map(
+      (volume): VolumeFact => ({ ...volume, type: 'abandoned' }),
+    ),
     ...copies.map(({ volume: name, nodeId, takenMs, isLeftover }): VolumeFact => {
       const type = isLeftover ? 'leftover' : 'copy'
       return { name, nodeId, type, takenMs, originalNodeId: current.nodeId }

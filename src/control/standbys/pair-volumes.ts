@@ -96,7 +96,7 @@ export function withStandbyCopy({ store }: Plan, record: SlotVolumes, nodeId: st
   const { copies: others = [] } = withoutCopies(record, nodeId, record.current.volumes)
   const left = reported.filter((copy) => copy.nodeId === nodeId)
   const copies = [...others, ...left.map((copy) => ({ ...copy, index: store.index }))]
-  return withFields(record, { copies })
+  return withFields(record, { copies, standbyNodeId: undefined })
 }
 
 /**

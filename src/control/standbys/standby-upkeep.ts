@@ -1,6 +1,7 @@
 /**
  * Creates, replaces and retires the standby of a slot, once its ordinary tasks have been planned.
  */
+import { isDeepStrictEqual } from 'node:util'
 import { defined } from '../../base/assert.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
 import { restartDelayNs } from '../../store/specs/restart-policy.ts'
@@ -85,7 +86,7 @@ function maintainStandby(context: UpkeepContext, paired: PairedSlot): void {
   const { pair, standby } = paired
   const dueMs = takeoverDueMs(plan, paired)
   if (dueMs !== undefined) plan.requeueSlotAt(standby, dueMs)
-  forgetLeaderCopies(plan, standby)
+  recordStandbyNode(plan, standby)
   if (isGone(plan.store, standby.nodeId) || !isOccupied(paired.slot)) dissolve(plan, standby)
   else if (isObsolete(context, paired)) {
     if (mayRetire(context, paired)) dissolve(plan, standby)
@@ -166,10 +167,12 @@ function isOvercommitted(plan: Plan, standby: Task): boolean {
 }
 
 /** The pair keeps replacing the copy on the standby's node, so the leader must not rely on it. */
-function forgetLeaderCopies(plan: Plan, standby: Task): void {
+function recordStandbyNode(plan: Plan, standby: Task): void {
   const record = ownRecord(plan, standby)
-  const rest = record && withoutCopies(record, standby.nodeId, record.current.volumes)
-  if (rest && rest.copies?.length !== record.copies?.length) plan.maybePut('slotVolumes', rest)
+  if (record === undefined) return
+  const { nodeId: standbyNodeId } = standby
+  const next = { ...withoutCopies(record, standbyNodeId, record.current.volumes), standbyNodeId }
+  if (!isDeepStrictEqual(next, record)) plan.maybePut('slotVolumes', next)
 }
 
 function onDown(context: UpkeepContext, paired: PairedSlot): void {

@@ -4,12 +4,14 @@ import { at, defined } from '../../base/assert.ts'
 import { withReplicas } from '../../store/specs/replicas.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
+import type { Task } from '../../store/tables/tasks.ts'
 import { DAEMON_GRACE_MS } from '../../store/takeover-rule.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import { removeNode, removeService, updateNode } from '../commands/commands.ts'
 import { Prediction } from '../prediction/prediction.ts'
 import type { TaskChange } from '../prediction/task-changes.ts'
+import { DATA_GRACE_MS } from '../returning-nodes.ts'
 import { isPending, isStandby, withoutStandbys } from '../task-state.ts'
 import { FakeSite, STANDBY } from '../testing/fake-site.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
@@ -398,4 +400,80 @@ test('a job that finished during the outage follows the takeover, and does not r
     swarm.tasks(jobId).map((task) => task.desiredState),
     ['complete'],
   )
+})
+
+const INTERRUPTIONS: Record<string, (site: FakeSite) => Promise<void>> = {
+  async 'scaled to zero'(site) {
+    site.update((spec) => withReplicas(spec, 0))
+    await site.wait(3_000)
+    site.update((spec) => withReplicas(spec, 1))
+  },
+  async 'created again'(site) {
+    site.swarm.write(removeService(site.swarm.store, site.id))
+    await site.wait(3_000)
+    site.id = site.swarm.createService(DB)
+  },
+}
+
+/** Returns the task with which `n2` has taken over, while neither node reaches the leader. */
+async function takeOverOffline(site: FakeSite): Promise<Task> {
+  site.offline.add('n1').add('n2')
+  site.powerOff('n1')
+  // Its branch must be used more, or `n1` would take the task back.
+  await site.wait(90_000)
+  return at(site.started, 0)
+}
+
+for (const [title, interrupt] of Object.entries(INTERRUPTIONS)) {
+  for (const firstId of ['n1', 'n2']) {
+    test(`a service that was ${title} follows a missed takeover if ${firstId} returns first`, async (t) => {
+      const site = await FakeSite.start(DB)
+      const jobId = site.swarm.createService(DUMP)
+      await site.wait(5_000)
+      site.swarm.write(removeService(site.swarm.store, jobId))
+      await site.wait(5_000)
+      const { id } = await takeOverOffline(site)
+      site.powerOn('n1')
+      await site.wait(10_000)
+      await interrupt(site)
+      site.swarm.createService(DUMP)
+      site.offline.delete(firstId)
+      await site.wait(30_000)
+      site.offline.clear()
+      await site.wait(20_000)
+      t.is(roles(site), 'n2 runs, n1 stands by')
+      t.deepEqual(perNode(site.containers), { n2: 2 })
+      t.true(site.disks.hasWritesOf(at(site.started, 0), id))
+      t.regex(site.notices.join(), /^earlier data was set aside on node host-n1/)
+    })
+  }
+}
+
+test('a missed takeover is followed and reported while the old primary stays away', async (t) => {
+  const site = await FakeSite.start(DB)
+  site.offline.add('n1').add('n2')
+  await site.wait(70_000)
+  const { id } = await takeOverOffline(site)
+  await INTERRUPTIONS['created again']?.(site)
+  site.offline.clear()
+  await site.wait(20_000)
+  t.is(roles(site), 'n2 runs, nothing stands by')
+  t.true(site.disks.hasWritesOf(at(site.started, 0), id))
+  t.regex(site.notices.join(), /the old data is on node host-n1/)
+})
+
+test('the copy from a missed takeover is used if its source never returns', async (t) => {
+  const site = await FakeSite.start(DB)
+  await takeOverOffline(site)
+  site.powerOn('n1')
+  await site.wait(10_000)
+  await INTERRUPTIONS['scaled to zero']?.(site)
+  site.powerOff('n2')
+  site.offline.clear()
+  await site.wait(20_000)
+  t.deepEqual(site.started, [])
+  await site.swarm.clock.advance(DATA_GRACE_MS)
+  await site.wait(20_000)
+  t.is(roles(site), 'n1 runs, nothing stands by')
+  t.regex(site.notices.join(), /^started on a copy from /)
 })

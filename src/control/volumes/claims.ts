@@ -4,10 +4,12 @@
  */
 import { identifierFrom } from '../../base/identifiers.ts'
 import { includes, type VolumeVersion } from '../../store/specs/volume-version.ts'
+import { LEFT_MESSAGE } from '../../store/tables/nodes.ts'
 import type { SlotData, VolumeClaim } from '../../store/tables/slot-volumes.ts'
 import { isUnchangedCopy, storedVolumeId } from '../../store/tables/volumes.ts'
 import type { StoredVolume, VolumeReport } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
+import { isAtSite } from '../sites/site-slots.ts'
 import { ownersOf } from './shared-volumes.ts'
 
 /** How a node's volume differs from the claimed one. */
@@ -47,9 +49,10 @@ export function isNewer(version: VolumeVersion, other: VolumeVersion): boolean {
 export function findMismatch(
   store: StoreView,
   data: SlotData,
-  { name, version, choice }: VolumeClaim,
+  claim: VolumeClaim,
   found: VolumeReport | undefined,
 ): Mismatch | undefined {
+  const { name, version, choice } = claim
   if (choice === 'empty') return undefined
   if (found === undefined) return { type: 'missing' }
   if (choice === 'existing') return undefined
@@ -59,12 +62,58 @@ export function findMismatch(
     const isSameLine = isUnchangedCopy(found) || other.version.branch === found.version.branch
     return isSameLine && other.state !== 'changed' && isNewer(other.version, found.version)
   })
-  if (newer !== undefined) return { type: 'superseded', nodeId: newer.nodeId }
+  const nodeId = newer?.nodeId ?? findLaterNodeId(store, data, claim, found)
+  return nodeId === undefined ? movedMismatch(store, name, found) : { type: 'superseded', nodeId }
+}
+
+function movedMismatch(store: StoreView, name: string, found: VolumeReport): Mismatch | undefined {
   if (found.state !== 'leftover' || found.otherNodeId === undefined) return undefined
   // If the destination has not used the volume, the move was cancelled at its very end.
   const moved = reportOf(store, found.otherNodeId, name)
   const isCancelled = moved?.state === 'copy' && includes(moved.version, found.version)
   return isCancelled ? undefined : { type: 'moved', nodeId: found.otherNodeId }
+}
+
+/**
+ * Returns the node on which the slot has continued since it ran on `found`, if there is exactly
+ * one. Any member can report any version, so only a node that is known to have received the data
+ * counts.
+ */
+export function findLaterNodeId(
+  store: StoreView,
+  data: SlotData,
+  { name, version: claimed, choice }: VolumeClaim,
+  found: VolumeReport | undefined,
+): string | undefined {
+  if (claimed === undefined || choice !== undefined || data.isNodeRevoked === true) return undefined
+  const own = found?.version ?? claimed
+  if (own.volumeId !== claimed.volumeId) return undefined
+  const receivers = (data.copies ?? []).filter(({ isLeftover }) => !isLeftover)
+  const trustedIds = [found?.otherNodeId, data.standbyNodeId, ...receivers.map((c) => c.nodeId)]
+  const sourceId = found && laterSourceId(data, claimed, found)
+  // The last report of that source may be on a branch that has been dismissed since.
+  const holders = otherHolders(store, sourceId ? { ...data, dismissedBranches: [] } : data, name)
+  const [later, rival] = holders.filter(({ nodeId, state, version }) => {
+    const node = store.get('nodes', nodeId)
+    if (node?.status.message === LEFT_MESSAGE || !isAtSite(node, data.site)) return false
+    if (sourceId !== undefined) return nodeId === sourceId && state !== 'leftover'
+    const isDescendant = state === 'live' && isNewer(version, own) && includes(version, claimed)
+    return isDescendant && trustedIds.includes(nodeId)
+  })
+  return rival === undefined ? later?.nodeId : undefined
+}
+
+/** A copy of a later branch shows that its source has run the slot, before that node reports it. */
+function laterSourceId(
+  { standbyNodeId, dismissedBranches = [] }: SlotData,
+  claimed: VolumeVersion,
+  { state, version, otherNodeId }: VolumeReport,
+): string | undefined {
+  if (state !== 'copy' || [claimed.branch, ...dismissedBranches].includes(version.branch))
+    return undefined
+  // A standby may have taken over on a copy from before the claimed version.
+  const isTakeover = otherNodeId === standbyNodeId && !includes(claimed, version)
+  return isTakeover || includes(version, claimed) ? otherNodeId : undefined
 }
 
 /** Returns the other nodes' volumes of that name that no slot uses and no user has dismissed. */
@@ -74,6 +123,17 @@ export function otherHolders(store: StoreView, data: SlotData, name: string): St
     if ([current, ...abandoned].some((location) => location.nodeId === nodeId)) return false
     if (dismissedBranches.includes(version.branch)) return false
     return ownersOf(store, nodeId, [name]).length === 0
+  })
+}
+
+/** Returns the volumes on other nodes to which a task has written what the slot's node lacks. */
+export function unmergedVolumes(store: StoreView, data: SlotData): StoredVolume[] {
+  return claimsOf(data).flatMap(({ name, version: claimed }) => {
+    if (claimed === undefined) return []
+    const own = reportOf(store, data.current.nodeId, name)?.version ?? claimed
+    return otherHolders(store, data, name).filter(({ state, version }) => {
+      return state === 'live' && version.volumeId === claimed.volumeId && !includes(own, version)
+    })
   })
 }
 

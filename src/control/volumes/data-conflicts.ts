@@ -1,7 +1,6 @@
 /** Finds data that a slot should be using and is not, and says what the user can do about it. */
 import { features } from '../../store/features.ts'
 import { findPair, wantsStandby } from '../../store/specs/standby.ts'
-import { includes } from '../../store/specs/volume-version.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { lacksData, missingVolumesOf, slotKey } from '../../store/tables/tasks.ts'
@@ -10,7 +9,7 @@ import type { StoreView } from '../../store/view.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
 import { hasStopped } from '../orchestrator/slots.ts'
 import { isPending, shouldRun, withoutStandbys } from '../task-state.ts'
-import { claimsOf, otherHolders, reportOf, reportsNamed, startsAfresh } from './claims.ts'
+import { claimsOf, reportOf, reportsNamed, startsAfresh, unmergedVolumes } from './claims.ts'
 import { hostnameOf, nodeReference, timeText } from './move-text.ts'
 import {
   allowsNode,
@@ -28,19 +27,15 @@ import type { VolumeTrouble } from './volume-status.ts'
 import { isComposeMount } from '../../store/specs/compose-mounts.ts'
 import { onlySlot, siteOfSlot } from '../sites/site-slots.ts'
 
-/** Returns the volumes on other nodes to which a task has written what the slot's volume lacks. */
+/** Returns the volumes on other nodes that have writes without which the slot has continued. */
 export function divergedVolumes(store: StoreView, record: SlotVolumes): StoredVolume[] {
-  return claimsOf(record).flatMap(({ name, version: claimed }) => {
+  return unmergedVolumes(store, record).filter(({ nodeId, name, version }) => {
     const own = reportOf(store, record.current.nodeId, name)
     // Until the node has reported the volume as written, the others may simply be ahead of it.
-    if (own?.state !== 'live' || claimed === undefined || record.move !== undefined) return []
-    return otherHolders(store, record, name).filter(({ nodeId, state, version }) => {
-      // A takeover that awaits adoption is not a conflict. Without a quorum, it can wait for days.
-      const isSuccessor = version.ancestors.some(({ branch }) => branch === own.version.branch)
-      if (isSuccessor && findPair(store, record)?.standbyNodeId === nodeId) return false
-      const isSameVolume = version.volumeId === claimed.volumeId
-      return state === 'live' && isSameVolume && !includes(own.version, version)
-    })
+    if (own?.state !== 'live' || record.move !== undefined) return false
+    // A takeover that awaits adoption is not a conflict. Without a quorum, it can wait for days.
+    const isSuccessor = version.ancestors.some(({ branch }) => branch === own.version.branch)
+    return !isSuccessor || findPair(store, record)?.standbyNodeId !== nodeId
   })
 }
 

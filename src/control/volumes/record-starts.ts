@@ -11,7 +11,12 @@ import {
   type VolumeClaim,
   type VolumeLocation,
 } from '../../store/tables/slot-volumes.ts'
-import { startedVolumesOf, type Task, type TaskStatus } from '../../store/tables/tasks.ts'
+import {
+  lacksData,
+  startedVolumesOf,
+  type Task,
+  type TaskStatus,
+} from '../../store/tables/tasks.ts'
 import type { SlotKey } from '../indexes/slot-index.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
 import { isUsable } from '../orchestrator/slots.ts'
@@ -230,16 +235,21 @@ function maybeFollow(plan: Plan, record: SlotVolumes, start: Start): boolean {
   const started = afterStart(plan, record, { ...start, recordId: record.id, location })
   const data = withFields(started, { usedCopy: start.usedCopy ?? started.usedCopy })
   const { id, serviceId, slot, meta } = record
-  return maybeRelocate(plan, { ...data, id, serviceId, slot, meta })
+  return maybeRelocate(plan, [{ ...data, id, serviceId, slot, meta }])
 }
 
 /**
- * Writes a record that names another node, and stops the tasks that would otherwise bring it back.
- * Returns false if the plan is full.
+ * Writes records that name another node, and stops the tasks that would otherwise bring them back.
+ * Returns false, and changes nothing, if the plan is full.
  */
-export function maybeRelocate(plan: Plan, record: SlotVolumes): boolean {
-  const tasks = strayTasks(plan.slots.get(record.serviceId, record.slot)?.live ?? [], record)
-  if (!plan.maybePut('slotVolumes', record, tasks.length)) return false
+export function maybeRelocate(plan: Plan, records: readonly SlotVolumes[]): boolean {
+  const strays = records.flatMap((record) => {
+    return strayTasks(plan.slots.get(record.serviceId, record.slot)?.live ?? [], record)
+  })
+  // Stopping a job's task would end its run. One that waits for its data is replaced anyway.
+  const tasks = strays.filter((task) => task.jobIteration === undefined || !lacksData(task))
+  if (!plan.hasCapacity(records.length + tasks.length) || !plan.maybePutAll([], records))
+    return false
   for (const task of tasks) plan.setDesiredState(task, 'shutdown')
   return true
 }

@@ -7,15 +7,16 @@ import {
   type SlotVolumes,
   type VolumeClaim,
 } from '../../store/tables/slot-volumes.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { lacksData } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy, type StoredVolume } from '../../store/tables/volumes.ts'
 import type { Change, StoreView } from '../../store/view.ts'
 import type { Plan } from '../plan.ts'
-import { pairAt } from '../standbys/pair-state.ts'
+import { isUp, pairAt } from '../standbys/pair-state.ts'
 import { noteKeptVolume } from '../standbys/pair-volumes.ts'
-import { isStandby, shouldRun } from '../task-state.ts'
+import { shouldRun } from '../task-state.ts'
 import { claimsOf, reportOf, reportsNamed, substituteVolumeId } from './claims.ts'
 import { withFields, withoutCopies } from './copy-records.ts'
+import { recordsAfterMissedRun } from './missed-runs.ts'
 import { maybeRelocate, strayTasks } from './record-starts.ts'
 import { isGone, onRejoinedNode } from './reported-volumes.ts'
 import { ownersOf } from './shared-volumes.ts'
@@ -48,20 +49,21 @@ export class ReportPlanner {
   onChanges(changes: readonly Change[]): void {
     const store = this.#store
     if (!features(store).volumeIdentities) return
-    this.#markEndedPairs(changes)
+    this.#markIdleSlots(changes)
     for (const { table, id, before, after } of changes) {
       if (table === 'volumes') this.#marked.add((after ?? before)?.name ?? '')
       if (table === 'slotVolumes') this.mark(after?.current.volumes ?? [])
-      if (table !== 'nodes' || !isGone(store, id)) continue
+      if (table !== 'nodes') continue
       this.mark(store.find('volumes', 'nodeId', id).map(({ name }) => name))
       for (const { current } of store.find('slotVolumes', 'nodeId', id)) this.mark(current.volumes)
     }
   }
 
-  /** A record does not follow its volumes to another node until its slot's pair has ended. */
-  #markEndedPairs(changes: readonly Change[]): void {
+  /** A record does not follow its volumes to another node while a task or a pair is using them. */
+  #markIdleSlots(changes: readonly Change[]): void {
     for (const { table, before, after } of changes) {
-      if (table !== 'tasks' || !isActiveStandby(before) || isActiveStandby(after)) continue
+      if (table !== 'tasks' || before === undefined || !shouldRun(before)) continue
+      if (after !== undefined && shouldRun(after) && !lacksData(after)) continue
       const record = this.#store.get('slotVolumes', slotVolumesId(before.serviceName, before.slot))
       this.mark(record?.current.volumes ?? [])
     }
@@ -74,10 +76,6 @@ export class ReportPlanner {
       if (plan.fitsAll(() => planName(plan, name))) this.#marked.delete(name)
     return names
   }
-}
-
-function isActiveStandby(task: Task | undefined): task is Task {
-  return task !== undefined && isStandby(task) && shouldRun(task)
 }
 
 function planName(plan: Plan, name: string): void {
@@ -98,6 +96,8 @@ function planName(plan: Plan, name: string): void {
 /** Returns false if the plan is full. */
 function maybeUpdate(plan: Plan, before: SlotVolumes, removed: readonly StoredVolume[]): boolean {
   const { store } = plan
+  const followed = recordsAfterMissedRun(plan, before)
+  if (followed.length > 0) return maybeRelocate(plan, followed)
   // A slot that has just started elsewhere stays there, and gets a notice.
   const live = plan.slots.get(before.serviceId, before.slot)?.live ?? []
   const isPaired = pairAt(plan, before.current) !== undefined
@@ -109,7 +109,7 @@ function maybeUpdate(plan: Plan, before: SlotVolumes, removed: readonly StoredVo
       (isPaired ? afterTurns(store, record, claim) : undefined) ?? advanced(store, record, claim),
   )
   if (!isDeepStrictEqual(claims, claimsOf(record))) record = { ...record, claims }
-  record = withRejoinedLocations(store, withoutForeignCopies(store, record))
+  record = withRejoinedLocations(store, withoutForeignCopies(store, withoutReplaced(plan, record)))
   if (isDeepStrictEqual(record, before)) return true
   if (record.serviceId === '' && record.claims?.length === 0 && record.earlier === undefined) {
     if (!plan.hasCapacity()) return false
@@ -117,7 +117,7 @@ function maybeUpdate(plan: Plan, before: SlotVolumes, removed: readonly StoredVo
     return true
   }
   const isRelocated = record.current.nodeId !== before.current.nodeId
-  return isRelocated ? maybeRelocate(plan, record) : plan.maybePut('slotVolumes', record)
+  return isRelocated ? maybeRelocate(plan, [record]) : plan.maybePut('slotVolumes', record)
 }
 
 /**
@@ -193,6 +193,19 @@ function withoutForeignCopies(store: StoreView, record: SlotVolumes): SlotVolume
     return claimed === undefined || (reported ?? claimed).volumeId === claimed.volumeId
   })
   return withFields(record, { copies })
+}
+
+/** Forgets abandoned data once its node reports a copy of the current data in its place. */
+function withoutReplaced(plan: Plan, record: SlotVolumes): SlotVolumes {
+  const isReplaced = (nodeId: string, name: string): boolean => {
+    const [own, copy] = [record.current.nodeId, nodeId].map((id) => reportOf(plan.store, id, name))
+    if (own?.state !== 'live' || copy?.state !== 'copy' || !isUp(plan, nodeId)) return false
+    return copy.version.branch === own.version.branch && includes(own.version, copy.version)
+  }
+  const abandoned = record.abandoned.filter(({ nodeId, volumes }) => {
+    return !volumes.every((name) => isReplaced(nodeId, name))
+  })
+  return { ...record, abandoned }
 }
 
 /** Follows abandoned data to the new ID of a node that has joined again. */

@@ -4,7 +4,9 @@ import { defined } from '../../base/assert.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import { requiredFormat } from '../../store/features.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { newBranch } from '../../store/specs/volume-version.ts'
 import { LEFT_MESSAGE } from '../../store/tables/nodes.ts'
+import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { removeService } from '../commands/commands.ts'
 import { runJob } from '../commands/job-commands.ts'
 import { MISSING_DATA_GRACE_MS } from '../slot/data-facts.ts'
@@ -595,4 +597,49 @@ test('choosing a node whose old data has been set aside says how to get it back'
   f.scale(0)
   await f.wait(0)
   await t.throwsAsync(choose(f, 'n1'), { message: /the old data is in db-kept-1; to return to it/ })
+})
+
+/** Moves the data off `n1`, stops the service, and restores the record from before the move. */
+async function forgetMove(f: Fixture, fields: Partial<SlotVolumes> = {}) {
+  const { meta: _meta, ...stale } = f.record
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(1_000)
+  const { id, nodeId } = f.task
+  f.swarm.setAvailability('n1', 'active')
+  f.scale(0)
+  await f.wait(0)
+  const object = { ...stale, ...fields }
+  f.swarm.write([{ type: 'update', table: 'slotVolumes', object, version: f.record.meta.version }])
+  await f.wait(0)
+  return { id, nodeId }
+}
+
+test('a record that has missed a move follows the data without an operator', async (t) => {
+  const f = await Fixture.start([database(MOVE)])
+  const { id, nodeId } = await forgetMove(f)
+  f.scale(1)
+  await f.wait(0)
+  t.deepEqual([f.nodes, f.notice, f.disks.hasWritesOf(f.task, id)], [[nodeId], undefined, true])
+})
+
+test('a record follows no newer data from a revoked node, or to another site', async (t) => {
+  for (const fields of [{ isNodeRevoked: true }, { site: 'shop' }] as const) {
+    const f = await Fixture.start([database(MOVE)])
+    await forgetMove(f, fields)
+    t.is(f.record.current.nodeId, 'n1')
+  }
+})
+
+test('a node that was never given the data cannot attract it by reporting a newer version', async (t) => {
+  const f = await Fixture.start([database(PIN)])
+  f.scale(0)
+  await f.wait(0)
+  const { version } = defined(f.disks.volumes.get('n1/db')?.report, 'an identity')
+  const report = { version: newBranch(version, f.swarm.random), state: 'live' } as const
+  f.disks.volumes.set('n2/db', { writes: new Map(), report })
+  await f.wait(0)
+  f.scale(1)
+  await f.wait(0)
+  t.deepEqual([f.nodes, f.hasEveryWrite], [['n1'], true])
+  t.regex(trouble(f, divergedTrouble)?.reason ?? '', /lacks writes that were made on node host-n2/)
 })
