@@ -2,6 +2,7 @@
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import type { Machine } from '../harness/machine.ts'
+import { createJournal, readJournal, untilAdopted, untilTakenOver } from '../harness/pairs.ts'
 import { AT_SITE, SITE_NEEDS, Site } from '../harness/site.ts'
 import { IMAGE } from '../harness/swarm.ts'
 
@@ -71,4 +72,22 @@ test('a manager without a quorum shows its standby as the running task', async (
   await untilShows(first, 'status', `running on ${second.name}; standby on ${first.name}: ready`)
   await untilShows(first, 'status --check', '1/1 converged')
   await run(first, 'service update --force db')
+})
+
+test('a drain hands over to the standby, and the node later stands by on its old data', async (t) => {
+  await using site = await Site.formed({ size: 2, role: 'worker' })
+  const { primary, standby } = await createJournal(site)
+  await site.ok('node', 'update', '--availability', 'drain', primary.name)
+  await untilTakenOver(site, 'journal', standby)
+  await until('the end of the drain', async () => {
+    const format = ['--format', '{{.SkeinDrain.Done}}']
+    return (await site.ok('node', 'inspect', ...format, primary.name)).trim() === 'true'
+  })
+  t.deepEqual(await readJournal(site, standby), [primary.name, standby.name])
+  t.regex(await site.ok('events', '--since', '1h', '--until', '0s'), /primary\.new=/)
+
+  await site.ok('node', 'update', '--availability', 'active', primary.name)
+  await untilAdopted(site, 'journal')
+  t.notRegex(await site.ok('volume', 'ls', '--all-nodes'), /-kept-/)
+  await site.untilOutput(/1\/1 converged/, 'status', '--check')
 })

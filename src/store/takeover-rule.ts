@@ -31,6 +31,8 @@ export const FINAL_COPY_WAIT_MS = 300_000
 export const OLD_COPY_WAIT_MS = 900_000
 /** An upper bound on what the waits above add to the delay. */
 export const EXTRA_WAIT_MAX_MS = OLD_COPY_WAIT_MS + DAEMON_GRACE_MS
+/** How long a standby tries to relieve a primary that is shutting down or drained. */
+export const RELIEF_TIMEOUT_MS = 300_000
 /** A branch that was used more gives way if its task is not healthy after this long. */
 const CONTEST_MAX_MS = 600_000
 /** How often a primary without a partner checks that it is still on the LAN. */
@@ -74,6 +76,8 @@ export type DataState = 'unneeded' | 'missing' | 'stale' | 'current'
 export interface TakeoverRequest {
   readonly id: string
   readonly acceptsStale: boolean
+  /** Set if no operator has made the request, so that it must not displace a silent primary. */
+  readonly needsGrant?: boolean | undefined
 }
 
 export interface Situation {
@@ -111,7 +115,7 @@ export class TakeoverRule {
   #isolatedMs = -Infinity
   /** It is not stored: by the time that this node is back, its partner may have run for days. */
   #isTrying = false
-  /** The last request during which the partner was heard, and so can make a final copy. */
+  /** The last request that waits for a final copy, as any does once the partner has been heard. */
   #answeredRequest: string | undefined
   readonly #ledger: BranchLedger
   #hasOldPartner: boolean
@@ -360,7 +364,8 @@ export class TakeoverRule {
   #isRequested({ request, data }: Situation, nowMs: number): boolean {
     if (request === undefined || data === 'missing') return false
     if (data === 'stale' && !request.acceptsStale) return false
-    if (this.partner(nowMs) !== undefined) this.#answeredRequest = request.id
+    if (request.needsGrant === true || this.partner(nowMs) !== undefined)
+      this.#answeredRequest = request.id
     if (request.acceptsStale || this.#answeredRequest !== request.id) return true
     return this.#heard?.message.granted === request.id
   }

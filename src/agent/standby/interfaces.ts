@@ -7,6 +7,7 @@ import type {
   DataState,
   PairMessage,
   Situation,
+  TakeoverRequest,
   Verdict,
 } from '../../store/takeover-rule.ts'
 import type { MeshRequests } from '../../base/mesh-method.ts'
@@ -99,8 +100,7 @@ export interface PairState extends LocalPair {
   readonly rollback?: Rollback | undefined
 }
 
-export interface TakeoverOptions {
-  readonly acceptsStale: boolean
+export interface TakeoverOptions extends Omit<TakeoverRequest, 'id'> {
   /** Starts on this kept volume, and on those that were kept with it. Needs `acceptsStale`. */
   readonly keptVolume?: string | undefined
   readonly signal: AbortSignal

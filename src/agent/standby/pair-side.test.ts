@@ -3,8 +3,9 @@ import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
 import { timeoutSignal } from '../../base/testing/until.ts'
+import { ManualClock } from '../../control/testing/manual-clock.ts'
 import { Store } from '../../store/store.ts'
-import { FINAL_COPY_WAIT_MS } from '../../store/takeover-rule.ts'
+import { FINAL_COPY_WAIT_MS, RELIEF_TIMEOUT_MS } from '../../store/takeover-rule.ts'
 import { taskDraft } from '../../store/testing/fixtures.ts'
 import { HEARTBEAT_METHOD } from './heartbeat-method.ts'
 import type { PairCopy } from './interfaces.ts'
@@ -83,4 +84,40 @@ test('an edited copy is not described as older than the primary', (t) => {
   const { copies, hear } = setUp()
   copies.b = { state: 'stale', error: 'it has been modified' }
   t.is(hear().obstacle, 'its copy is not current (it has been modified)')
+})
+
+/** Returns a standby that has never heard its primary, and that the leader has asked to take over. */
+function requestedStandby() {
+  const clock = new ManualClock()
+  const components: SideComponents = {
+    ...{ clock, log: silentLogger, random: systemRandom, store: new Store() },
+    copyOf: () => ({ state: 'current' }),
+    isAlone: () => false,
+    wake() {},
+  }
+  const pair = { ...PAIR, isRequested: true } as const
+  const standby = new PairSide(components, { pair, turn: 0, nodeId: 'b' })
+  const update = (): boolean => standby.update([waitingRunner()])
+  update()
+  return { clock, standby, update }
+}
+
+test("the leader's request starts the task only after the primary's final copy", (t) => {
+  const { clock, standby, update } = requestedStandby()
+  update()
+  t.is(standby.state.verdict, 'stand-by')
+  const granted = standby.message.request
+  standby.rule.onMessage({ id: PAIR.id, turn: 0, activity: 'idle', granted }, clock.monotonicMs())
+  update()
+  t.is(standby.state.verdict, 'run')
+  t.is(standby.report.hasDeclined, undefined)
+})
+
+test("a standby declines the leader's request when its time is up, and does not retry", async (t) => {
+  const { clock, standby, update } = requestedStandby()
+  await clock.advance(RELIEF_TIMEOUT_MS)
+  t.true(update())
+  t.true(standby.report.hasDeclined)
+  update()
+  t.is(standby.message.request, undefined)
 })

@@ -8,7 +8,12 @@ import { nameList } from '../../base/wording.ts'
 import type { BranchUse } from '../../store/branch-use.ts'
 import { partnerOf, type Pair } from '../../store/specs/standby.ts'
 import type { PairReport } from '../../store/tables/tasks.ts'
-import { TakeoverRule, type PairMessage, type TakeoverRequest } from '../../store/takeover-rule.ts'
+import {
+  RELIEF_TIMEOUT_MS,
+  TakeoverRule,
+  type PairMessage,
+  type TakeoverRequest,
+} from '../../store/takeover-rule.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Restraint } from '../runner-components.ts'
 import type {
@@ -24,8 +29,6 @@ import { followRollback, rollbackReport } from './rollback.ts'
 import { failsToStart, slotActivity, type SlotRunner } from './slot-activity.ts'
 import { CHECK_ADDRESSES_LABEL } from '../../store/specs/node-labels.ts'
 
-/** How long a standby tries to take over from a partner that is shutting down. */
-const RELIEF_TIMEOUT_MS = 300_000
 /** Late heartbeats must not cause log entries. No node is marked as down this soon. */
 const REPORTED_SILENCE_MS = 6_000
 
@@ -54,6 +57,7 @@ export class PairSide {
   #runners: readonly SlotRunner[] = []
   #request: PendingRequest | undefined
   #isRelieving = false
+  #hasDeclined = false
   #rollback: Rollback | undefined
   #copyCount = 0
   #snapshots: number | undefined
@@ -118,6 +122,7 @@ export class PairSide {
     if (isPrimary) return { ...report, ...(rollback && { rollback }) }
     return {
       ...report,
+      ...(this.#hasDeclined && { hasDeclined: true }),
       ...(this.#isConfirmed && { isPrimaryServing: true }),
       ...((this.#hasHadConfirmation || copy.isOld === true) && { waitsLonger: true }),
     }
@@ -140,7 +145,7 @@ export class PairSide {
   /** Decides again, and returns whether the state has changed. */
   update(runners: readonly SlotRunner[]): boolean {
     const { clock, log } = this.#components
-    const before = this.#state
+    const [before, reported] = [this.#state, this.report]
     this.#runners = runners
     const seen = this.#observe(this.rule.turn === before.turn ? before.verdict : 'stand-by')
     const found = this.#components.copyOf(seen)
@@ -160,7 +165,6 @@ export class PairSide {
       ? undefined
       : (this.#taskObstacle() ?? this.#dataObstacle(copy) ?? this.#networkObstacle())
     this.#followDisplaced(found)
-    const wasConfirmed = this.#isConfirmed
     const isLong = this.rule.silentMs(clock.monotonicMs()) >= REPORTED_SILENCE_MS
     this.#isConfirmed = isLong && this.rule.isPartnerServing
     this.#hasHadConfirmation = isLong && (this.#hasHadConfirmation || this.#isConfirmed)
@@ -171,7 +175,7 @@ export class PairSide {
     }
     this.#settleRequest()
     this.#maybeRelieve()
-    return wasConfirmed !== this.#isConfirmed || !isDeepStrictEqual(before, this.#state)
+    return !isDeepStrictEqual([before, reported], [this.#state, this.report])
   }
 
   /** @throws FAILED_PRECONDITION; the signal's reason */
@@ -227,20 +231,23 @@ export class PairSide {
     return failsToStart(this.#runners) && slotActivity(this.#runners).runner?.record.isHeld !== true
   }
 
-  /** Asks a primary that is shutting down, once, to hand over. */
+  /** Asks the primary, once, to hand over if it is shutting down or the leader wants it to. */
   #maybeRelieve(): void {
-    const { clock, log } = this.#components
-    const { partner, isPrimary } = this.#state
+    const { pair, turn, partner, isPrimary } = this.#state
+    const isRequested = pair.isRequested === true && pair.turn === turn
     const wasRelieving = this.#isRelieving
-    this.#isRelieving = partner?.isLeaving === true
-    if (wasRelieving || !this.#isRelieving || isPrimary || this.isLeaving) return
-    const relieve = async (): Promise<void> => {
-      using timeout = deadline(clock, RELIEF_TIMEOUT_MS, 'takeover')
-      await this.takeOver({ acceptsStale: false, signal: timeout.signal })
+    this.#isRelieving = isRequested || partner?.isLeaving === true
+    if (!wasRelieving && this.#isRelieving && !isPrimary && !this.isLeaving) {
+      this.#relieve().catch((error: unknown) => {
+        this.#components.log.warn({ pair: pair.id, err: error }, 'cannot relieve the primary')
+      })
     }
-    relieve().catch((error: unknown) => {
-      log.warn({ err: error }, 'cannot take over from a node that is shutting down')
-    })
+    this.#hasDeclined = isRequested && this.#request === undefined
+  }
+
+  async #relieve(): Promise<void> {
+    using timeout = deadline(this.#components.clock, RELIEF_TIMEOUT_MS, 'takeover')
+    await this.takeOver({ acceptsStale: false, needsGrant: true, signal: timeout.signal })
   }
 
   #rejection(acceptsStale: boolean): string | undefined {

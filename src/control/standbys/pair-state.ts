@@ -99,13 +99,23 @@ export function takeoverDueMs(plan: Plan, paired: PairedSlot): number | undefine
   return dueMs > plan.context.nowMs ? dueMs : undefined
 }
 
+/** Whether the standby may be acting on the leader's request to take over. */
+export function isTakeoverPending(plan: Plan, { pair, standby }: PairedSlot): boolean {
+  if (!pair.isRequested || !isUp(plan, standby.nodeId)) return false
+  return !isTerminal(standby.status.state) && pairReportOf(standby, pair.id)?.hasDeclined !== true
+}
+
+export function isDrained(plan: Plan, nodeId: string): boolean {
+  return plan.get('nodes', nodeId)?.spec.Availability === 'drain'
+}
+
 /** Whether the task's slot waits for a takeover, or for its pair to be dissolved for a drain. */
 export function isHeldByPair(plan: Plan, task: Pick<Task, 'serviceId' | 'slot'>): boolean {
   const paired = pairedSlot(plan, task)
   if (paired === undefined) return false
   const { primaryNodeId } = paired.pair
   if (!isUp(plan, primaryNodeId)) return takeoverDueMs(plan, paired) !== undefined
-  return plan.get('nodes', primaryNodeId)?.spec.Availability === 'drain'
+  return isDrained(plan, primaryNodeId) || isTakeoverPending(plan, paired)
 }
 
 /** Whether the time has come. If not, the task's slot is planned again when it does. */

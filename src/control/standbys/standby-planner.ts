@@ -48,11 +48,12 @@ export class StandbyPlanner {
     return this.#due.size > 0 || this.#mayHaveDemands
   }
 
-  onChange({ table, before, after }: Change, { standbys }: Indexes): void {
+  onChange({ table, before, after }: Change, indexes: Indexes): void {
     // The constraints were not enforced on the task while it was a standby.
     if (table === 'tasks' && before?.standby && !after?.standby)
       this.#components.worklist.nodes.add(before.nodeId)
-    if (standbys.size + this.#waiting.size === 0) return
+    if (indexes.standbys.size + this.#waiting.size === 0) return
+    if (table === 'tasks' && before && isReleased(before, after)) this.#onRelease(before, indexes)
     const isRelevant =
       table === 'tasks'
         ? isReleased(before, after) || [before, after].some((task) => task && isPending(task))
@@ -105,6 +106,11 @@ export class StandbyPlanner {
     }
     for (const demand of demands) this.#freeCapacity(plan, demand)
     this.#mayHaveDemands = plan.truncated
+  }
+
+  /** A drained primary hands over once the other users of its volumes have stopped. */
+  #onRelease({ nodeId, spec }: Task, indexes: Indexes): void {
+    if (spec.ContainerSpec.Mounts !== undefined) this.onNode(nodeId, indexes)
   }
 
   #freeCapacity(plan: Plan, demand: Demand): void {

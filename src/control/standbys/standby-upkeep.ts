@@ -4,6 +4,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { defined } from '../../base/assert.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
+import { features } from '../../store/features.ts'
 import { restartDelayNs } from '../../store/specs/restart-policy.ts'
 import { partnerOf } from '../../store/specs/standby.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
@@ -20,14 +21,18 @@ import { waitsFor } from '../returning-nodes.ts'
 import { measureNode } from '../scheduler/measure-node.ts'
 import { reservationOf } from '../scheduler/node-usage.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
+import { reportOf } from '../volumes/claims.ts'
 import { withoutCopies } from '../volumes/copy-records.ts'
 import { allowsNode } from '../volumes/partners.ts'
 import { isGone, onRejoinedNode } from '../volumes/reported-volumes.ts'
+import { usersOf } from '../volumes/shared-volumes.ts'
 import { hasLocalData } from '../volumes/volume-records.ts'
 import { dissolve, markOf, stopped } from './adoption.ts'
 import {
   canTakeOver,
+  isDrained,
   isDue,
+  isTakeoverPending,
   isTrying,
   isUp,
   lastNodeChangeMs,
@@ -48,6 +53,9 @@ const NEWER_DATA_WAIT_MS = 86_400_000
 
 /** The delay before a standby that has ended is replaced, on top of its restart delay. */
 export const REPLACE_AFTER_MS = 30_000
+
+/** How long after a takeover a standby that is no longer wanted may wait for its first copy. */
+const COPY_BACK_WAIT_MS = 60_000
 
 export const CONTACT_RETRY_MS = 1_000
 
@@ -88,8 +96,11 @@ function maintainStandby(context: UpkeepContext, paired: PairedSlot): void {
   if (dueMs !== undefined) plan.requeueSlotAt(standby, dueMs)
   recordStandbyNode(plan, standby)
   if (isGone(plan.store, standby.nodeId) || !isOccupied(paired.slot)) dissolve(plan, standby)
+  else if (isTakeoverPending(plan, paired)) return
+  else if (isDrained(plan, pair.primaryNodeId) && canRelieve(context, paired))
+    requestTakeover(plan, paired)
   else if (isObsolete(context, paired)) {
-    if (mayRetire(context, paired)) dissolve(plan, standby)
+    if (mayRetire(context, paired) && !awaitsCopy(context, paired)) dissolve(plan, standby)
   } else if (delayMs !== pair.delayMs)
     plan.maybePut('tasks', { ...standby, standby: markOf({ ...pair, delayMs }) })
   else if (!isUp(plan, standby.nodeId)) onDown(context, paired)
@@ -105,6 +116,7 @@ export function mayRetire(
   paired: PairedSlot,
 ): boolean {
   const { pair, standby } = paired
+  if (isTakeoverPending(plan, paired)) return false
   const hasReported = isDue(plan, standby, reportsDueMs(plan, paired))
   if (!hasReported || (isUp(plan, standby.nodeId) && isTrying(standby))) return false
   const upIds = [pair.primaryNodeId, pair.standbyNodeId].filter((id) => isUp(plan, id))
@@ -139,19 +151,65 @@ function steadyPrimary({ plan, service }: ServiceContext, { live }: Slot): Task 
   return isDirty(plan, replacementSource(plan.store, service, task), task) ? undefined : task
 }
 
-function isObsolete(context: UpkeepContext, { pair, slot, standby }: PairedSlot): boolean {
-  const { plan, service, delayMs } = context
+function isObsolete(context: UpkeepContext, paired: PairedSlot): boolean {
+  const { plan } = context
+  const { pair, slot } = paired
+  if (isMisplaced(context, paired)) return true
+  if (!isUp(plan, pair.primaryNodeId)) return false
+  const hasLeft = slot.live.every((t) => !isUnassigned(t) && t.nodeId !== pair.primaryNodeId)
+  // A request that is no longer pending has failed.
+  if (hasLeft || isDrained(plan, pair.primaryNodeId) || pair.isRequested) return true
+  return steadyPrimary(context, slot) !== undefined && !suitsNode(context, paired.standby)
+}
+
+function isMisplaced({ plan, delayMs }: UpkeepContext, { pair, standby }: PairedSlot): boolean {
   const { primaryNodeId, standbyNodeId } = pair
-  const isDrained = (id: string): boolean => plan.get('nodes', id)?.spec.Availability === 'drain'
-  if (delayMs === undefined || isGone(plan.store, primaryNodeId) || isDrained(standbyNodeId))
-    return true
-  if (!isSameSite(plan, primaryNodeId, standbyNodeId)) return true
-  if (!isAtSite(plan.get('nodes', standbyNodeId), standby.site)) return true
-  if (!isUp(plan, primaryNodeId)) return false
-  const hasLeft = slot.live.every((task) => !isUnassigned(task) && task.nodeId !== primaryNodeId)
-  if (hasLeft || isDrained(primaryNodeId)) return true
-  if (steadyPrimary(context, slot) === undefined) return false
-  return !allowsNode(plan, service, standbyNodeId) || isOvercommitted(plan, standby)
+  if (delayMs === undefined || isGone(plan.store, primaryNodeId)) return true
+  if (isDrained(plan, standbyNodeId) || !isSameSite(plan, primaryNodeId, standbyNodeId)) return true
+  return !isAtSite(plan.get('nodes', standbyNodeId), standby.site)
+}
+
+function suitsNode({ plan, service }: ServiceContext, standby: Task): boolean {
+  return allowsNode(plan, service, standby.nodeId) && !isOvercommitted(plan, standby)
+}
+
+/** Whether the standby could take the place of a primary that is up, and then stay on its node. */
+function canRelieve(context: UpkeepContext, paired: PairedSlot): boolean {
+  const { plan, service } = context
+  const { pair, slot, standby } = paired
+  if (!features(plan.store).requestedTakeovers || pair.isRequested) return false
+  if (!isUp(plan, pair.primaryNodeId) || isMisplaced(context, paired)) return false
+  const isActive = plan.get('nodes', standby.nodeId)?.spec.Availability === 'active'
+  const isOutdated =
+    isDirty(plan, service, standby) &&
+    slot.live.some(({ specVersion }) => specVersion !== standby.specVersion)
+  const hasPrimary = slot.live.some(({ nodeId }) => nodeId === pair.primaryNodeId)
+  const isSuitable = isActive && hasPrimary && !isOutdated && suitsNode(context, standby)
+  return isSuitable && canTakeOver(plan, paired)
+}
+
+/** The final copy must include the last writes of the jobs that are being stopped. */
+function requestTakeover(plan: Plan, { pair, standby }: PairedSlot): void {
+  const { volumes = [] } = ownRecord(plan, standby)?.current ?? {}
+  const isStopping = usersOf(plan.store, pair.primaryNodeId, volumes).some(({ id }) => {
+    const user = plan.get('tasks', id)
+    return user !== undefined && !shouldRun(user)
+  })
+  if (!isStopping)
+    plan.maybePut('tasks', { ...standby, standby: { ...markOf(pair), isRequested: true } })
+}
+
+/**
+ * Whether a former primary still gets time to receive a copy. Only its own pair can tell that its
+ * volumes have no other writes, so any later copy would set them aside.
+ */
+function awaitsCopy({ plan, observations }: UpkeepContext, { slot, standby }: PairedSlot): boolean {
+  const { volumes = [] } = ownRecord(plan, standby)?.current ?? {}
+  const hasOwnData = volumes.some((n) => reportOf(plan.store, standby.nodeId, n)?.state === 'live')
+  const primary = slot.live.find((task) => isServing(plan, task))
+  if (!hasOwnData || primary === undefined || !isUp(plan, standby.nodeId)) return false
+  const runningMs = observations.runningSinceMs(primary.id) ?? observations.startedMs
+  return !isDue(plan, standby, runningMs + COPY_BACK_WAIT_MS)
 }
 
 /** The constraint enforcer leaves standbys alone, and does not count them. */

@@ -1,6 +1,7 @@
 /* The leader's decisions about standbys, on a site of fake nodes that take over by themselves. */
 import test from 'ava'
 import { at, defined } from '../../base/assert.ts'
+import { requiredFormat } from '../../store/features.ts'
 import { withReplicas } from '../../store/specs/replicas.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
@@ -476,4 +477,102 @@ test('the copy from a missed takeover is used if its source never returns', asyn
   await site.wait(20_000)
   t.is(roles(site), 'n1 runs, nothing stands by')
   t.regex(site.notices.join(), /^started on a copy from /)
+})
+
+test('a drain hands the slot and its job to the standby, and leaves only a copy behind', async (t) => {
+  const site = await FakeSite.start(DB)
+  site.swarm.createService(DUMP)
+  await site.wait(5_000)
+  const [writers, id] = [site.containers, site.standby?.id]
+  site.swarm.setAvailability('n1', 'drain')
+  await site.wait(5_000)
+  t.like(site.started, [{ id }])
+  t.deepEqual([perNode(site.containers), site.pair], [{ n2: 2 }, undefined])
+  t.true(writers.every((writer) => site.disks.hasWritesOf(at(site.started, 0), writer.id)))
+  t.is(reportOf(site.swarm.store, 'n1', 'db')?.state, 'copy')
+  t.deepEqual([site.notices, site.disks.requests], [[], []])
+})
+
+test('the service survives a power cut at any point of a drain', async (t) => {
+  for (let afterMs = 0; afterMs <= 200; afterMs += 20) {
+    const site = await FakeSite.start(DB)
+    await site.wait(10_000)
+    site.swarm.setAvailability('n1', 'drain')
+    await site.wait(afterMs)
+    site.powerOff('n1')
+    await site.wait(30_000)
+    t.deepEqual(perNode(site.started), { n2: 1 }, `after ${afterMs} ms`)
+  }
+})
+
+const OBSTACLES: Record<string, (site: FakeSite) => unknown> = {
+  'is not ready': (site) => (site.node('n2').reportFields = { isReady: false }),
+  'is down': (site) => site.powerOff('n2'),
+  'is paused': (site) => site.swarm.setAvailability('n2', 'pause'),
+  'is drained too': (site) => site.swarm.setAvailability('n2', 'drain'),
+  'has an older image': (site) => site.update((spec) => withImage(spec, 'new:1')),
+}
+
+for (const [title, obstruct] of Object.entries(OBSTACLES)) {
+  test(`a drain moves the data by itself if the standby ${title}`, async (t) => {
+    const site = await FakeSite.start({ ...DB, UpdateConfig: { Monitor: 60 * SECOND_NS } }, 3)
+    const id = site.standby?.id
+    obstruct(site)
+    await site.wait(2_000)
+    const writer = at(site.started, 0)
+    site.swarm.setAvailability('n1', 'drain')
+    await site.wait(40_000)
+    const task = at(site.started, 0)
+    t.true(task.id !== id && task.nodeId !== 'n1' && site.disks.hasWritesOf(task, writer.id))
+    t.deepEqual(site.notices, [])
+  })
+}
+
+test('a drain falls back to a move if the final copy fails, and the primary resumes', async (t) => {
+  const site = await FakeSite.start(DB)
+  await site.wait(10_000)
+  site.disks.failure = 'the disk is full'
+  site.swarm.setAvailability('n1', 'drain')
+  await site.wait(5_000)
+  t.is(roles(site), 'n1 runs, nothing stands by')
+  const { id } = at(site.started, 0)
+  site.disks.failure = undefined
+  await site.wait(20_000)
+  t.is(roles(site), 'n2 runs, nothing stands by')
+  t.true(site.disks.hasWritesOf(at(site.started, 0), id))
+})
+
+test('a drain falls back to a move if the standby fails to start', async (t) => {
+  const site = await FakeSite.start(DB, 3)
+  const { id } = at(site.started, 0)
+  site.node('n2').defect = 'fail'
+  site.swarm.setAvailability('n1', 'drain')
+  while (site.pair !== undefined) await site.wait(10)
+  site.node('n2').defect = undefined
+  await site.wait(20_000)
+  const task = at(site.started, 0)
+  t.true(task.nodeId !== 'n1' && site.disks.hasWritesOf(task, id))
+})
+
+test('a standby that is drained during its takeover is not retired before it has answered', async (t) => {
+  const site = await FakeSite.start(DB, 3)
+  await site.wait(10_000)
+  site.lagMs = 3_000
+  site.swarm.setAvailability('n1', 'drain')
+  while (site.started[0]?.nodeId !== 'n2') await site.wait(10)
+  const { id } = at(site.started, 0)
+  site.swarm.setAvailability('n2', 'drain')
+  await site.wait(60_000)
+  t.is(roles(site), 'n3 runs, nothing stands by')
+  t.true(site.disks.hasWritesOf(at(site.started, 0), id))
+  t.deepEqual(site.notices, [])
+})
+
+test('a drain asks no standby to take over while the swarm may have older nodes', async (t) => {
+  const site = await FakeSite.start(DB, 2, requiredFormat('requestedTakeovers') - 1)
+  const [{ id }, standbyId] = [at(site.started, 0), site.standby?.id]
+  site.swarm.setAvailability('n1', 'drain')
+  await site.wait(20_000)
+  const task = at(site.started, 0)
+  t.true(task.id !== standbyId && task.nodeId === 'n2' && site.disks.hasWritesOf(task, id))
 })

@@ -111,7 +111,10 @@ export class FakeFleet {
     const queued = node.reports.length
     for (const side of node.sides.values()) this.#listen(node, side)
     node.step(this.#isOnLan(node.id))
-    for (const side of node.sides.values()) this.#maybeCopy(node, side)
+    for (const side of node.sides.values()) {
+      this.#maybeCopy(node, side)
+      this.#maybeGrant(node, side)
+    }
     const hasNewReports = node.reports.length > queued
     if (isConnected) for (const report of node.reports.splice(0)) await this.#deliver(report)
     return hasNewReports
@@ -167,6 +170,27 @@ export class FakeFleet {
     if (names.size === 0 || !isDue || !names.isDisjointFrom(namesOf(node.started))) return
     for (const name of names) this.#copy(name, partner.id, node.id)
     for (const each of [side, heard]) each.onCopied()
+  }
+
+  /** Makes the final copy for a standby's request, once the primary's task has stopped. */
+  #maybeGrant(node: FakeNode, side: FakePairSide): void {
+    const { partner, heard } = this.#partnerOf(node, side)
+    const { request } = side
+    if (request === undefined || heard?.verdict !== 'hand-over' || heard.granted === request) return
+    const { contents, failure } = this.disks
+    const key = slotKey(side.pair)
+    if ([...partner.started, ...node.started].some((task) => slotKey(task) === key)) return
+    const tasks = partner.tasksIn(key)
+    const names = new Set(tasks.flatMap((task) => contents.namesOf(task)))
+    const wanted = new Set(node.tasksIn(key).flatMap((task) => contents.namesOf(task)))
+    const isIntact = (name: string): boolean =>
+      this.disks.volumes.get(`${partner.id}/${name}`)?.report?.state === 'live'
+    const isPossible =
+      tasks.length > 0 && names.isSubsetOf(wanted) && names.values().every(isIntact)
+    if (!isPossible || (failure !== undefined && names.size > 0)) return side.withdraw()
+    for (const name of names) this.#copy(name, partner.id, node.id)
+    for (const each of [side, heard]) each.onCopied()
+    heard.granted = request
   }
 
   #copy(name: string, fromId: string, toId: string): void {

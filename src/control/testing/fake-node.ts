@@ -20,6 +20,8 @@ import type { FakeVolumes } from './fake-volumes.ts'
 
 const RESTART_DELAY_MS = 5_000
 
+const STOPPING_VERDICTS = new Set(['stand-by', 'hand-over'])
+
 const NEXT_STATE: Partial<Record<TaskState, TaskState>> = {
   assigned: 'preparing',
   preparing: 'ready',
@@ -97,6 +99,7 @@ export class FakeNode {
 
   /** Reports the end of a task, which gives up its lease, and then restarts it if it should. */
   endTask(task: Task, state: TaskState): void {
+    if (state === 'failed' || state === 'rejected') this.#sideOf(task)?.withdraw()
     this.#report(task, state)
     const isLeftToLeader = state === 'rejected' || this.#swarm.withoutRestarts.has(this.id)
     if (!isLeftToLeader && shouldRestart({ ...task, status: this.#status(task, state) }))
@@ -155,7 +158,7 @@ export class FakeNode {
     const behaviour = this.#behaviourOf(task)
     const [lastState, ending] = ENDINGS[behaviour] ?? []
     if (holders.wasStopped(task)) this.endTask(task, 'shutdown')
-    else if (isTrying(task) && verdict === 'stand-by') this.restartTask(task, 'shutdown')
+    else if (isTrying(task) && STOPPING_VERDICTS.has(verdict)) this.restartTask(task, 'shutdown')
     else if (state === lastState && ending !== undefined) this.endTask(task, ending)
     else if (state === 'ready' && verdict === 'run' && this.#mayStart(task)) this.#start(task)
     else if (state !== 'preparing' || behaviour !== 'wait') this.#advance(task)
@@ -191,9 +194,10 @@ export class FakeNode {
   /** A job may use the volumes of a pair only on its primary. */
   #needsPrimary(task: Task): boolean {
     const names = this.#volumes.namesOf(task)
-    return this.sides.entries().some(([key, { rule }]) => {
+    return this.sides.entries().some(([key, { rule, verdict }]) => {
+      const mayRun = rule.isPrimary && verdict !== 'hand-over'
       const paired = this.tasksIn(key).flatMap((other) => this.#volumes.namesOf(other))
-      return key !== slotKey(task) && !rule.isPrimary && names.some((n) => paired.includes(n))
+      return key !== slotKey(task) && !mayRun && names.some((n) => paired.includes(n))
     })
   }
 

@@ -2,7 +2,7 @@
 import type { Clock } from '../../base/clock.ts'
 import type { Pair } from '../../store/specs/standby.ts'
 import type { PairReport, Task } from '../../store/tables/tasks.ts'
-import { TakeoverRule } from '../../store/takeover-rule.ts'
+import { RELIEF_TIMEOUT_MS, TakeoverRule } from '../../store/takeover-rule.ts'
 import type { Activity, DataState, PairMessage, Verdict } from '../../store/takeover-rule.ts'
 import type { FakeVolumes } from './fake-volumes.ts'
 
@@ -13,6 +13,10 @@ export class FakePairSide {
   activity: Activity = 'idle'
   /** The turn of the last copy that this node sent or received. */
   copyTurn: number | undefined
+  /** The partner's request for which this node has made a final copy. */
+  granted: string | undefined
+  /** This node's attempt to do what the leader has requested. */
+  #relief: { readonly id: string; untilMs: number } | undefined
   #data: DataState = 'missing'
   #countedSeconds = 0
   #copiedWallMs = 0
@@ -29,9 +33,15 @@ export class FakePairSide {
     this.rule = new TakeoverRule(pair, { nodeId, turn: pair.turn }, clock.monotonicMs())
   }
 
+  /** The ID of this node's request that the primary hand over. */
+  get request(): string | undefined {
+    const { id, untilMs = 0 } = this.#relief ?? {}
+    return this.#clock.monotonicMs() < untilMs ? id : undefined
+  }
+
   get message(): PairMessage {
-    const { pair, rule, activity } = this
-    return { id: pair.id, turn: rule.turn, activity, ...rule.figures }
+    const { pair, rule, activity, request, granted } = this
+    return { id: pair.id, turn: rule.turn, activity, request, granted, ...rule.figures }
   }
 
   get report(): PairReport {
@@ -41,6 +51,7 @@ export class FakePairSide {
       id: pair.id,
       turn: rule.turn,
       isReady,
+      ...(this.#relief && this.request === undefined && { hasDeclined: true }),
       ...(this.#rollback && { rollback: this.#rollback }),
     }
   }
@@ -49,6 +60,12 @@ export class FakePairSide {
   boot(): void {
     const nowMs = this.#clock.monotonicMs()
     this.rule = new TakeoverRule(this.pair, { ...this.rule.memory, nodeId: this.#nodeId }, nowMs)
+    this.granted = undefined
+    this.withdraw()
+  }
+
+  withdraw(): void {
+    if (this.#relief !== undefined) this.#relief.untilMs = 0
   }
 
   /** `tasks` are the slot's tasks on this node. Clients send one request a second. */
@@ -60,7 +77,13 @@ export class FakePairSide {
     const isUsed = hasClients && this.activity === 'running'
     this.rule.onRequests(isUsed ? seconds - this.#countedSeconds : 0)
     this.#countedSeconds = seconds
-    this.verdict = this.rule.decide({ activity: this.activity, data: this.#data }, nowMs)
+    const { request: id } = this
+    const request = id === undefined ? undefined : { id, acceptsStale: false, needsGrant: true }
+    this.verdict = this.rule.decide({ activity: this.activity, data: this.#data, request }, nowMs)
+    if (this.verdict !== 'hand-over') this.granted = undefined
+    if (!this.pair.isRequested || this.pair.turn !== this.rule.turn || this.rule.isPrimary)
+      this.#relief = undefined
+    else this.#relief ??= { id: String(nowMs), untilMs: nowMs + RELIEF_TIMEOUT_MS }
     const isRolledBack = this.rule.isPrimary && this.rule.displaced !== undefined
     const [takenMs, ageMs] = [this.#copiedWallMs, this.#clock.wallMs() - this.#copiedWallMs]
     this.#rollback = isRolledBack

@@ -14,8 +14,8 @@ export const STANDBY = { 'skein.standby': '5s' }
 export class FakeSite extends FakeFleet {
   id = ''
 
-  static async start(spec: ServiceSpec, size = 2): Promise<FakeSite> {
-    const site = new FakeSite(new FakeSwarm())
+  static async start(spec: ServiceSpec, size = 2, format?: number): Promise<FakeSite> {
+    const site = new FakeSite(new FakeSwarm(1, 24, format))
     const { swarm } = site
     for (let number = 0; number <= size; number += 1) site.addNode(`n${number}`)
     await swarm.start(0)

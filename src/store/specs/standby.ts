@@ -46,6 +46,8 @@ export interface Pair {
   readonly primaryNodeId: string
   readonly standbyNodeId: string
   readonly delayMs: number
+  /** Set if the leader has asked the standby to take over from `turn`. */
+  readonly isRequested?: true
 }
 
 /** Returns undefined unless the task is a standby that has a node and is still wanted. */
@@ -53,8 +55,9 @@ export function pairDefinedBy(task: Task): Pair | undefined {
   const { standby, serviceId, slot, nodeId: standbyNodeId } = task
   if (standby === undefined || standbyNodeId === '' || isTerminal(task.desiredState))
     return undefined
-  const { pairId: id, partnerNodeId: primaryNodeId, turn, delayMs } = standby
-  return { id, serviceId, slot, turn, primaryNodeId, standbyNodeId, delayMs }
+  const { pairId: id, partnerNodeId: primaryNodeId, turn, delayMs, isRequested } = standby
+  const pair = { id, serviceId, slot, turn, primaryNodeId, standbyNodeId, delayMs }
+  return isRequested === true ? { ...pair, isRequested } : pair
 }
 
 export function findPair(
