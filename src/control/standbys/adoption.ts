@@ -64,8 +64,8 @@ function adopt(context: ServiceContext, { pair, slot, standby }: PairedSlot, tur
   const marked = deposed === undefined ? [] : [asStandby(deposed, mark)]
   if (!plan.maybePutAll([primary, ...marked, ...others], records) || deposed !== undefined) return
   // Even on an unsuitable node, the pair keeps a primary that has not reported from being replaced.
-  if (plan.get('nodes', pair.primaryNodeId) !== undefined)
-    new StandbyPlacement(context, primary).maybeCreate(pair.primaryNodeId, mark)
+  const placement = new StandbyPlacement(context, primary)
+  if (placement.hasCapacityOn(pair.primaryNodeId)) placement.maybeCreate(pair.primaryNodeId, mark)
 }
 
 /** Returns the changes that make a job which is running on the old data start again. */

@@ -6,7 +6,13 @@ import { replacementSource } from '../orchestrator/earlier-spec.ts'
 import type { ServiceContext } from '../orchestrator/service-work.ts'
 import { buildTask } from '../orchestrator/slots.ts'
 import type { Plan } from '../plan.ts'
-import { buildRequirements, rejectionReason, type TaskRequirements } from '../scheduler/filters.ts'
+import {
+  LOAD_FILTERS,
+  buildRequirements,
+  passes,
+  rejectionReason,
+  type TaskRequirements,
+} from '../scheduler/filters.ts'
 import { usageWithout } from '../scheduler/handover-placement.ts'
 import type { NodeUsage } from '../scheduler/node-usage.ts'
 import { Placement } from '../scheduler/placement.ts'
@@ -74,6 +80,12 @@ export class StandbyPlacement {
     const usage = this.#usageOn(nodeId)
     if (usage === undefined || usage.node.spec.Availability === 'drain') return false
     return rejectionReason(this.#requirements, usage) === undefined && !this.#isNameTaken(nodeId)
+  }
+
+  /** Whether the node is a member, and has the resources and the ports that a new standby needs. */
+  hasCapacityOn(nodeId: string): boolean {
+    const usage = this.#usageOn(nodeId)
+    return usage !== undefined && passes(LOAD_FILTERS, this.#requirements, usage)
   }
 
   /**
