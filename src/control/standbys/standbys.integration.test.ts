@@ -576,3 +576,16 @@ test('a drain asks no standby to take over while the swarm may have older nodes'
   const task = at(site.started, 0)
   t.true(task.id !== standbyId && task.nodeId === 'n2' && site.disks.hasWritesOf(task, id))
 })
+
+test('diverged data is reported throughout a move of the data that has continued', async (t) => {
+  const site = await FakeSite.start(DB, 3)
+  site.powerOff('n1')
+  await site.wait(40_000)
+  const notices = new Set<boolean>()
+  site.swarm.store.onCommit(() => {
+    notices.add(site.notices.join().includes('lacks writes that were made on node host-n1'))
+  })
+  site.swarm.setAvailability('n2', 'drain')
+  await site.wait(20_000)
+  t.deepEqual([perNode(site.started), [...notices]], [{ n3: 1 }, [true]])
+})

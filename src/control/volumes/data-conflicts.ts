@@ -1,6 +1,7 @@
 /** Finds data that a slot should be using and is not, and says what the user can do about it. */
 import { features } from '../../store/features.ts'
 import { findPair, wantsStandby } from '../../store/specs/standby.ts'
+import { includes } from '../../store/specs/volume-version.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { lacksData, missingVolumesOf, slotKey } from '../../store/tables/tasks.ts'
@@ -29,14 +30,26 @@ import { onlySlot, siteOfSlot } from '../sites/site-slots.ts'
 
 /** Returns the volumes on other nodes that have writes without which the slot has continued. */
 export function divergedVolumes(store: StoreView, record: SlotVolumes): StoredVolume[] {
-  return unmergedVolumes(store, record).filter(({ nodeId, name, version }) => {
+  // The record follows a failover only once its task has been seen to start.
+  if (record.move?.phase === 'checked') return []
+  return unmergedVolumes(store, record).filter((other) => {
+    const { nodeId, name, version } = other
     const own = reportOf(store, record.current.nodeId, name)
     // Until the node has reported the volume as written, the others may simply be ahead of it.
-    if (own?.state !== 'live' || record.move !== undefined) return false
+    if (own?.state !== 'live') return hasForked(store, record, other)
     // A takeover that awaits adoption is not a conflict. Without a quorum, it can wait for days.
     const isSuccessor = version.ancestors.some(({ branch }) => branch === own.version.branch)
     return !isSuccessor || findPair(store, record)?.standbyNodeId !== nodeId
   })
+}
+
+/** Whether the claimed branch has writes, on any node, that the volume lacks. */
+function hasForked(store: StoreView, record: SlotVolumes, volume: StoredVolume): boolean {
+  const claimed = claimsOf(record).find(({ name }) => name === volume.name)?.version
+  const reported = reportsNamed(store, volume.name).map(({ version }) => version)
+  return [claimed ?? [], reported]
+    .flat()
+    .some((version) => version.branch === claimed?.branch && !includes(volume.version, version))
 }
 
 /** Returns the partners that have their own volumes of the slot's names, on another node. */
