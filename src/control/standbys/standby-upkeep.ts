@@ -6,7 +6,7 @@ import { defined } from '../../base/assert.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
 import { features } from '../../store/features.ts'
 import { restartDelayNs } from '../../store/specs/restart-policy.ts'
-import { partnerOf } from '../../store/specs/standby.ts'
+import { pairReportOf, partnerOf } from '../../store/specs/standby.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import type { Slot } from '../indexes/slot-index.ts'
@@ -184,8 +184,9 @@ function canRelieve(context: UpkeepContext, paired: PairedSlot): boolean {
     isDirty(plan, service, standby) &&
     slot.live.some(({ specVersion }) => specVersion !== standby.specVersion)
   const hasPrimary = slot.live.some(({ nodeId }) => nodeId === pair.primaryNodeId)
-  const isSuitable = isActive && hasPrimary && !isOutdated && suitsNode(context, standby)
-  return isSuitable && canTakeOver(plan, paired)
+  // Without a current copy, the final one would keep the service down for long.
+  const isReady = canTakeOver(plan, paired) && pairReportOf(standby, pair.id)?.isReady === true
+  return isActive && isReady && hasPrimary && !isOutdated && suitsNode(context, standby)
 }
 
 /** The final copy must include the last writes of the jobs that are being stopped. */

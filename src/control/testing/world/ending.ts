@@ -31,7 +31,9 @@ const REST_MS = 65_000
 /** The sites' own networks are repaired first, and the nodes then reach the leader one by one. */
 export async function heal(world: World, first: number, gapMs: number): Promise<void> {
   const { swarm } = world
-  const survivors = world.containers.filter((task) => isUndisputed(world, task))
+  const survivors = world.containers.filter(
+    (t) => isUndisputed(world, t) && !mustHandOver(world, t),
+  )
   const nodeIds = swarm.store.list('nodes').map(({ id }) => id)
   const away = nodeIds.filter((id) => swarm.unreachable.has(id))
   for (const id of world.nodes.keys()) {
@@ -70,6 +72,11 @@ function isUndisputed(world: World, task: Task): boolean {
   const hasBranch = other === undefined || other.rule.memory.use !== undefined
   const isKnown = world.swarm.store.get('tasks', task.id) !== undefined
   return isAlone && isKnown && !hasBranch && other.rule.turn <= rule.turn
+}
+
+function mustHandOver({ swarm: { store } }: World, task: Task): boolean {
+  const isDrained = store.get('nodes', task.nodeId)?.spec.Availability === 'drain'
+  return isDrained || findPair(store, task)?.isRequested === true
 }
 
 /** Does what an operator would have to do, and nothing else, until every service has converged. */
