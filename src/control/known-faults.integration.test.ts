@@ -37,37 +37,6 @@ const KNOWN_FAULTS: Readonly<Record<string, readonly [RegExp, Scenario]>> = {
       ],
     },
   ],
-  "the standby that a takeover leaves behind does not take another task's host port": [
-    /a host port is used twice/,
-    {
-      sites: 'aabb',
-      seed: 598_795,
-      events: [
-        ['deploy', { name: 'db', labels: [PER_SITE, 'skein.standby=5s'], volume: 'd' }],
-        ['deploy', { name: 'dump', labels: [PER_SITE], volume: 'd', mode: 'job' }],
-        ['deploy', { name: 'web', replicas: 2, volume: 'a' }],
-        ['split pair', 0],
-        ['exclude', 3],
-        [
-          'deploy',
-          {
-            name: 'db',
-            reserves: 'host port',
-            labels: [
-              'skein.partition=single:5s',
-              'skein.replicas-per-site=2',
-              'skein.volumes=pin',
-              'skein.download-first=off',
-            ],
-            volume: 'c-{{.Task.Slot}}',
-          },
-        ],
-        ['wait', 600],
-        ['drain', 7],
-        ['wait', 20_000],
-      ],
-    },
-  ],
 }
 
 for (const [title, [pattern, scenario]] of Object.entries(KNOWN_FAULTS)) {

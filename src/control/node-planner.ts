@@ -4,18 +4,19 @@
  * written. Heartbeats never enter the Raft log.
  */
 import { formatCidr } from '../base/ipv4.ts'
+import { NS_PER_MS } from '../base/numbers.ts'
 import { features } from '../store/features.ts'
 import { siteOf } from '../store/specs/node-labels.ts'
 import { LEFT_MESSAGE, SILENT_MESSAGE, type Node } from '../store/tables/nodes.ts'
 import { ROLLOUT_ID, turnLimitMs } from '../store/tables/release-rollout.ts'
-import { isTerminal, type Task } from '../store/tables/tasks.ts'
+import { isTerminal } from '../store/tables/tasks.ts'
 import { usedRanges } from './allocator/networks.ts'
+import { freeSubnets } from './allocator/subnets.ts'
+import { orphanTask } from './orchestrator/task-reaper.ts'
 import type { Plan } from './plan.ts'
 import { DATA_GRACE_MS, RETURN_GRACE_MS, mayReturn } from './returning-nodes.ts'
 import { timeOfLoss } from './site-outages.ts'
 import { isUnassigned, shouldRun } from './task-state.ts'
-import { freeSubnets } from './allocator/subnets.ts'
-import { NS_PER_MS } from '../base/numbers.ts'
 
 /**
  * Default time that a node may be unreachable before its tasks are replaced: two heartbeat periods
@@ -312,11 +313,6 @@ function allocateSubnets(plan: Plan, nodes: readonly Node[]): void {
     if (subnet === undefined) return
     plan.maybePut('nodes', { ...(plan.get('nodes', node.id) ?? node), subnet: formatCidr(subnet) })
   }
-}
-
-/** Marks a task as orphaned because its node will never report on it again. */
-export function orphanTask(plan: Plan, task: Task): void {
-  plan.maybePut('tasks', { ...task, status: plan.finalStatus(task, 'orphaned', 'node is gone') })
 }
 
 /** A task that has not been replaced is spared, because its node would stop it on returning. */

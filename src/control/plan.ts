@@ -288,40 +288,13 @@ export class Plan {
     return { version: 0, createdVersion: NOT_STORED, createdAt: at, updatedAt: at }
   }
 
-  /**
-   * Writes `object` if it fits along with `extraActions` more desired-state changes or removals,
-   * and returns whether it was written.
-   */
-  maybePut<T extends TableName>(table: T, object: Tables[T], extraActions = 0): boolean {
+  /** Writes `object` if it fits, and returns whether it did. */
+  maybePut<T extends TableName>(table: T, object: Tables[T]): boolean {
     const bytes = this.#sizeOf(object)
     if (bytes === undefined) return false
     const write = this.#overlay.of(table).get(object.id)
-    const changes = write === undefined ? extraActions + 1 : extraActions
-    const addedBytes = bytes - (write?.bytes ?? 0)
-    if (!this.#fits(changes, addedBytes + extraActions * SMALL_ACTION_BYTES)) return false
+    if (!this.#fits(Number(write === undefined), bytes - (write?.bytes ?? 0))) return false
     this.#put(table, object.id, object, bytes)
-    return true
-  }
-
-  /**
-   * Writes all of the objects or none. The transaction fails if a node reports on one of the tasks
-   * first. An unassigned task that is stopped is deleted.
-   */
-  maybePutAll(tasks: readonly Task[], records: readonly Tables['slotVolumes'][] = []): boolean {
-    const sizes = [...tasks, ...records].map((object) => estimateBytes(object))
-    if (
-      !this.#fits(
-        sizes.length,
-        sizes.reduce((sum, bytes) => sum + bytes, 0),
-      )
-    )
-      return false
-    for (const record of records) this.maybePut('slotVolumes', record)
-    for (const task of tasks) {
-      if (isUnassigned(task) && !isPending(task)) this.remove('tasks', task.id)
-      // A new status object rules out the actions that have no version check.
-      else this.maybePut('tasks', { ...task, status: { ...task.status } })
-    }
     return true
   }
 

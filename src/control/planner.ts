@@ -19,12 +19,12 @@ import type { StoredVolume } from '../store/tables/volumes.ts'
 import type { Action } from '../store/transactions/transaction.ts'
 import type { Change, Commit, StoreView } from '../store/view.ts'
 import { allocateNetworks } from './allocator/networks.ts'
-import { reapNetworks } from './commands/network-commands.ts'
 import { Indexes } from './indexes/indexes.ts'
 import { slotKeyOf, type SlotKey } from './indexes/slot-index.ts'
 import { NodePlanner, type Reachability } from './node-planner.ts'
 import { Observations } from './observations.ts'
 import { ServiceSummary } from './orchestrator/service-work.ts'
+import { reapNetworks } from './orchestrator/task-reaper.ts'
 import { PASS_LIMITS, type PassLimits } from './pass-limits.ts'
 import { Plan, type LeaseDeadlines, type TaskDecryptor } from './plan.ts'
 import { enforceConstraints } from './scheduler/constraint-enforcer.ts'
@@ -106,10 +106,8 @@ export class Planner {
     this.#moves = new MovePlanner(components.store)
     this.#reports = new ReportPlanner(components.store)
     this.#scheduler = new Scheduler(this.observations, this.#limits)
-    const isReachable = (id: string): boolean =>
-      this.#nodes.hasContact(id, components.clock.monotonicMs())
     this.#standbys = new StandbyPlanner(
-      { worklist: this.#worklist, observations: this.observations, isReachable },
+      { worklist: this.#worklist, observations: this.observations },
       this.#limits,
     )
     this.#unsubscribe = components.store.onCommit((commit) => this.#onCommit(commit))

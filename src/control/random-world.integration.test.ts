@@ -2,7 +2,7 @@
 import test from 'ava'
 import * as fc from 'fast-check'
 import { IS_DEFAULT_SEED } from '../base/testing/seed.ts'
-import { CHOSEN_RULES, RULES } from './slot/rules.ts'
+import * as RULE_TABLES from './slot/rules.ts'
 import { FEATURE_NAMES, pairsOf, watchActivity } from './testing/world/activity.ts'
 import { anyOlderScenario, anyScenario, runScenario } from './testing/world/scenario.ts'
 import { SEARCH, invariantsHold } from './testing/world/search.ts'
@@ -12,7 +12,7 @@ const ILLEGAL = ['canaries and jobs', 'standbys and single', 'standbys and jobs'
 
 const EXPECTED = [
   ...pairsOf(FEATURE_NAMES).filter((pair) => !ILLEGAL.includes(pair)),
-  ...Object.keys({ ...CHOSEN_RULES, ...RULES }),
+  ...Object.values(RULE_TABLES).flatMap((table) => Object.keys(table)),
   'a contested takeover',
   'a retired standby',
   'a failover to a copy',

@@ -1,4 +1,5 @@
 /** Questions about a task, or a change to it, that need nothing else. */
+import type { TaskContract } from '../store/specs/partition-contract.ts'
 import { holdsResources, isTerminal, type Task } from '../store/tables/tasks.ts'
 
 /** Whether the task has not been assigned to a node, so that only the leader can end it. */
@@ -47,4 +48,17 @@ export function isPlaced(before: Task | undefined, after: Task | undefined): boo
   return (
     after !== undefined && !isUnassigned(after) && (before === undefined || isUnassigned(before))
   )
+}
+
+export type SingleTask = Task & { readonly partition: TaskContract }
+
+/** Whether the task may only run under a lease that excludes the other tasks of its slot. */
+export function isSingle(task: Task): task is SingleTask {
+  return task.partition?.mode === 'single'
+}
+
+/** Only a node can report that its task has ended. An orphaned task was given up by the leader. */
+export function mayBeRunning(task: Task): boolean {
+  const { state } = task.status
+  return state === 'orphaned' || !(isTerminal(state) || isUnassigned(task))
 }

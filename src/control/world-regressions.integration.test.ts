@@ -483,6 +483,34 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       ['wait', 70_000],
     ],
   },
+  'a takeover leaves a primary whose host port another task has taken': {
+    sites: 'aabb',
+    seed: 598_795,
+    events: [
+      ['deploy', { name: 'db', labels: [PER_SITE, 'skein.standby=5s'], volume: 'd' }],
+      ['deploy', { name: 'dump', labels: [PER_SITE], volume: 'd', mode: 'job' }],
+      ['deploy', { name: 'web', replicas: 2, volume: 'a' }],
+      ['split pair', 0],
+      ['exclude', 3],
+      [
+        'deploy',
+        {
+          name: 'db',
+          reserves: 'host port',
+          labels: [
+            'skein.partition=single:5s',
+            'skein.replicas-per-site=2',
+            'skein.volumes=pin',
+            'skein.download-first=off',
+          ],
+          volume: 'c-{{.Task.Slot}}',
+        },
+      ],
+      ['wait', 600],
+      ['drain', 7],
+      ['wait', 20_000],
+    ],
+  },
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {

@@ -3,14 +3,13 @@
  * Docker's messages. The behaviour follows SwarmKit's `manager/controlapi/network.go`.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { MTU_OPTION, assertNetworkName, parseMtu } from '../../store/specs/network-options.ts'
 import { features, releaseWithout } from '../../store/features.ts'
+import { MTU_OPTION, assertNetworkName, parseMtu } from '../../store/specs/network-options.ts'
+import type { NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import { ENCRYPTED_OPTION, isEncrypted, type Network } from '../../store/tables/networks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { assertSpecSize } from './entry-size.ts'
 import { INGRESS_NETWORK, assertValidIngress, assertIngressUnused } from '../allocator/ingress.ts'
 import { assertValidRange } from '../allocator/network-range.ts'
 import {
@@ -20,10 +19,10 @@ import {
   assignsTaskAddresses,
   isPredefined,
 } from '../allocator/networks.ts'
-import type { Plan } from '../plan.ts'
-import { hasStopped } from '../orchestrator/slots.ts'
-import { shouldRun } from '../task-state.ts'
+import { hasStopped, isStopping } from '../orchestrator/slots.ts'
 import { unfinishedUpdates, describeUpdate } from '../orchestrator/unfinished-updates.ts'
+import { shouldRun } from '../task-state.ts'
+import { assertSpecSize } from './entry-size.ts'
 
 /**
  * Creates a network.
@@ -87,17 +86,6 @@ export function unusedNetworks(store: StoreView, networks: readonly Network[]): 
   })
 }
 
-/** Deletes removed networks whose last tasks have stopped. */
-export function reapNetworks(plan: Plan): void {
-  const { removedNetworks, networkTasks } = plan.indexes
-  for (const id of removedNetworks) {
-    const isInUse = networkTasks
-      .members(id)
-      .some((task) => !hasStopped(plan, task) && isStopping(plan, task))
-    if (!isInUse && plan.hasCapacity()) plan.remove('networks', id)
-  }
-}
-
 /** Maximum number of services, tasks and containers listed in a "network is in use" error. */
 const USERS_LISTED_MAX = 8
 
@@ -143,10 +131,6 @@ function tasksOn(store: Pick<StoreView, 'get' | 'list'>, id: string): Task[] {
 /** Returns the tasks on the network that are about to stop. */
 function stoppingTasksOn(store: Pick<StoreView, 'get' | 'list'>, id: string): Task[] {
   return tasksOn(store, id).filter((task) => isStopping(store, task))
-}
-
-function isStopping(store: Pick<StoreView, 'get'>, task: Task): boolean {
-  return !shouldRun(task) || store.get('services', task.serviceId) === undefined
 }
 
 function uses(networks: readonly { networkId: string }[] | undefined, id: string): boolean {

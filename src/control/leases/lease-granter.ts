@@ -5,14 +5,14 @@
  * `docs/internals/leases.md` has the safety argument.
  */
 import type { Clock } from '../../base/clock.ts'
+import { NS_PER_MS } from '../../base/numbers.ts'
 import type { LeaseAnswer, LeaseRequest } from '../../store/leases.ts'
 import type { TaskContract } from '../../store/specs/partition-contract.ts'
+import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import { isTerminal, slotKey, type Task } from '../../store/tables/tasks.ts'
 import type { Commit, StoreView } from '../../store/view.ts'
 import { withTemplateDefaults } from '../orchestrator/task-template.ts'
-import { isUnassigned, shouldRun } from '../task-state.ts'
-import { NS_PER_MS } from '../../base/numbers.ts'
-import { awaitsHandover } from '../../store/specs/task-handover.ts'
+import { isUnassigned, shouldRun, isSingle, mayBeRunning, type SingleTask } from '../task-state.ts'
 
 /** The leader waits longer than a lease lasts, in case its clock is faster than the holder's. */
 const DRIFT_FRACTION = 0.02
@@ -23,8 +23,6 @@ const GRANTED: LeaseAnswer = { type: 'granted' }
 const NOT_WANTED = 'the task is being shut down'
 const STILL_HELD = 'the previous task may still be running'
 const NEW_LEADER = 'a new leader waits one full lease before it grants any'
-
-type SingleTask = Task & { readonly partition: TaskContract }
 
 /** A lease that a node may be holding. */
 interface Claim {
@@ -186,17 +184,6 @@ export class LeaseGranter {
   #tasksOfSlot(task: Task): Task[] {
     return this.#components.store.find('tasks', 'slot', slotKey(task))
   }
-}
-
-/** Whether the task may only run under a lease that excludes the other tasks of its slot. */
-export function isSingle(task: Task): task is SingleTask {
-  return task.partition?.mode === 'single'
-}
-
-/** Only a node can report that its task has ended. An orphaned task was given up by the leader. */
-export function mayBeRunning(task: Task): boolean {
-  const { state } = task.status
-  return state === 'orphaned' || !(isTerminal(state) || isUnassigned(task))
 }
 
 /** Uses the service's name, so that the lock outlasts removing and recreating the service. */

@@ -122,3 +122,18 @@ for (const mode of [{ ReplicatedJob: {} }, { GlobalJob: {} }]) {
     t.deepEqual(swarm.running(id), [])
   })
 }
+
+test('a job continues on another node when its own no longer meets the constraints', async (t) => {
+  const swarm = await createSwarm(2)
+  const spec = job({ ReplicatedJob: {} })
+  const Placement = { Constraints: ['node.labels.disk!=hdd'] }
+  const id = swarm.createService({ ...spec, TaskTemplate: { ...spec.TaskTemplate, Placement } })
+  await swarm.settle()
+  const { nodeId = '' } = swarm.running(id)[0] ?? {}
+  swarm.updateNode(nodeId, (node) => ({ spec: { ...node.spec, Labels: { disk: 'hdd' } } }))
+  await swarm.settle(300)
+  t.deepEqual(
+    swarm.running(id).map((task) => task.nodeId),
+    [nodeId === 'n0' ? 'n1' : 'n0'],
+  )
+})

@@ -108,6 +108,11 @@ export function hasStopped(store: Pick<StoreView, 'get'>, task: Task): boolean {
   return node === undefined || node.status.state === 'down'
 }
 
+/** Whether the task has been told to stop, or is about to be. */
+export function isStopping(store: Pick<StoreView, 'get'>, task: Task): boolean {
+  return !shouldRun(task) || store.get('services', task.serviceId) === undefined
+}
+
 const NO_PORTS: Task['ports'] = []
 
 /** The fields of a new task that do not come from its service. */

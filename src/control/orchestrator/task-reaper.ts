@@ -7,13 +7,11 @@
 import type { Service } from '../../store/tables/services.ts'
 import { holdsResources, isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { Slot } from '../indexes/slot-index.ts'
-import { isSingle, mayBeRunning } from '../leases/lease-granter.ts'
-import { orphanTask } from '../node-planner.ts'
 import type { Plan } from '../plan.ts'
-import { apply } from '../slot/apply.ts'
-import { isUnassigned, shouldRun } from '../task-state.ts'
+import { applyRule } from '../slot/apply.ts'
+import { isSingle, mayBeRunning, isUnassigned, shouldRun } from '../task-state.ts'
 import { isFallback } from './late-slots.ts'
-import { finishedTask, hasStopped } from './slots.ts'
+import { finishedTask, hasStopped, isStopping } from './slots.ts'
 
 /** Default number of finished tasks kept per slot. */
 const TASK_HISTORY_DEFAULT = 5
@@ -50,7 +48,7 @@ function trimHistory(plan: Plan, slot: Slot, limit: number): void {
 /** Stops and then deletes the tasks of a removed service. */
 export function reapOrphans(plan: Plan, tasks: readonly Task[]): void {
   for (const task of tasks) {
-    if (!apply(plan, { rule: 'remove-slot', remove: [task] })) return
+    if (!applyRule(plan, 'remove-service', task)) return
     const current = plan.get('tasks', task.id)
     if (current !== undefined) maybeReap(plan, current)
   }
@@ -91,4 +89,20 @@ function historyLimit(plan: Plan, service: Service): number {
   const limit = cluster?.spec.Orchestration?.TaskHistoryRetentionLimit ?? TASK_HISTORY_DEFAULT
   const attempts = service.spec.TaskTemplate.RestartPolicy?.MaxAttempts ?? 0
   return limit >= 0 && attempts > 0 ? attempts + 1 : limit
+}
+
+/** Marks a task as orphaned because its node will never report on it again. */
+export function orphanTask(plan: Plan, task: Task): void {
+  plan.maybePut('tasks', { ...task, status: plan.finalStatus(task, 'orphaned', 'node is gone') })
+}
+
+/** Deletes removed networks whose last tasks have stopped. */
+export function reapNetworks(plan: Plan): void {
+  const { removedNetworks, networkTasks } = plan.indexes
+  for (const id of removedNetworks) {
+    const isInUse = networkTasks
+      .members(id)
+      .some((task) => !hasStopped(plan, task) && isStopping(plan, task))
+    if (!isInUse && plan.hasCapacity()) plan.remove('networks', id)
+  }
 }

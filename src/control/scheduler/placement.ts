@@ -1,5 +1,6 @@
 /** Writes the scheduler's decisions into a plan: an assignment, or the reason for waiting. */
 import { formatIpv4 } from '../../base/ipv4.ts'
+import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { ROLLOUT_ID } from '../../store/tables/release-rollout.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -13,9 +14,13 @@ import { isHomeReady, reservedNodeId, waitingReason } from '../volumes/home.ts'
 import { hostnameOf } from '../volumes/move-text.ts'
 import { nodesOfOtherReplicas } from '../volumes/other-replicas.ts'
 import { hasOneSlot, nodesWithoutPartners } from '../volumes/partners.ts'
-import { maybeRecordFound } from '../volumes/record-starts.ts'
 import { findHome } from '../volumes/volume-placement.ts'
-import { findSlotData, hasLocalData, locationOf } from '../volumes/volume-records.ts'
+import {
+  maybeRecordFound,
+  findSlotData,
+  hasLocalData,
+  locationOf,
+} from '../volumes/volume-records.ts'
 import {
   LOAD_FILTERS,
   buildRequirements,
@@ -24,13 +29,12 @@ import {
   passes,
   type TaskRequirements,
 } from './filters.ts'
+import { preferSameNode, usageFor, withSharedResources } from './handover-placement.ts'
 import type { NodeUsage } from './node-usage.ts'
 import type { Wait } from './pending-queue.ts'
 import type { Ranking } from './ranking.ts'
-import { mayReadNodeLabels } from './template-labels.ts'
-import { awaitsHandover } from '../../store/specs/task-handover.ts'
-import { preferSameNode, usageFor, withSharedResources } from './handover-placement.ts'
 import { usagesFor } from './site-filters.ts'
+import { mayReadNodeLabels } from './template-labels.ts'
 
 const NONE: readonly never[] = []
 

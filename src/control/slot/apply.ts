@@ -7,8 +7,11 @@ import type { ServiceContext } from '../orchestrator/service-work.ts'
 import { buildTask, setSite } from '../orchestrator/slots.ts'
 import type { Plan } from '../plan.ts'
 import { decide } from './decide.ts'
-import { hasChanges, isSeparable, type Choice, type Decision } from './decision.ts'
+import { hasChanges, isSeparable, type Choice, type Decision, type Step } from './decision.ts'
 import { SlotFacts } from './facts.ts'
+import { OTHER_RULES } from './rules.ts'
+
+type OtherFacts = { [K in keyof typeof OTHER_RULES]: Parameters<(typeof OTHER_RULES)[K]>[0] }
 
 /** Bounds the work on one slot in one pass. Its changes mark it for the next pass anyway. */
 const STEPS_MAX = 16
@@ -18,13 +21,11 @@ const STEPS_MAX = 16
  * context with the service as it is afterwards.
  */
 export function reconcileSlot<T extends ServiceContext>(before: T, key: SlotKey): T {
-  const { plan, service } = before
   let context = before
   for (let count = 0; count < STEPS_MAX; count += 1) {
     const decision = decide(new SlotFacts(context, key))
-    if (decision?.wakeAtMs !== undefined) plan.requeueAt(service.id, decision.wakeAtMs, key)
-    if (decision === undefined || !apply(plan, decision)) break
-    if (decision.service !== undefined) context = { ...context, service: decision.service }
+    if (!applyToSlot(context, key, decision)) break
+    if (decision?.service !== undefined) context = { ...context, service: decision.service }
   }
   return context
 }
@@ -35,8 +36,28 @@ export function chooseSlot(context: ServiceContext, key: SlotKey, choice: Choice
   return context.plan.fitsAll(() => decision && apply(context.plan, decision))
 }
 
+/** Applies one of the rules whose facts the caller has gathered. */
+export function applyRule<T extends keyof OtherFacts>(
+  plan: Plan,
+  rule: T,
+  facts: OtherFacts[T],
+): boolean {
+  const rules: { readonly [K in keyof OtherFacts]: (facts: OtherFacts[K]) => Step } = OTHER_RULES
+  return apply(plan, { ...rules[rule](facts), rule })
+}
+
+/** Like `apply`, and also sets the slot's timer. */
+export function applyToSlot(
+  { plan, service }: ServiceContext,
+  key: SlotKey,
+  decision: Decision | undefined,
+): boolean {
+  if (decision?.wakeAtMs !== undefined) plan.requeueAt(service.id, decision.wakeAtMs, key)
+  return decision !== undefined && apply(plan, decision)
+}
+
 /** Returns whether the decision has changes, and all of them have been written. */
-export function apply(plan: Plan, decision: Decision): boolean {
+function apply(plan: Plan, decision: Decision): boolean {
   const { start, stop = [], remove = [] } = decision
   plan.rules.add(decision.rule)
   if (!hasChanges(decision)) return false
@@ -51,13 +72,16 @@ export function apply(plan: Plan, decision: Decision): boolean {
 
 /** Writes the decision's objects, if the whole decision fits. */
 function maybeWrite(plan: Plan, decision: Decision): boolean {
-  const { create, restart, start, stop = [], remove = [], tasks = [], service, record } = decision
-  const created = create ? buildTask(plan, create.source, create) : restart
-  const objects = [created ?? [], tasks, service ?? [], record ?? []].flat()
-  const changes = stop.length + remove.length + Number(start !== undefined)
-  if (!plan.hasCapacityFor(objects, changes)) return false
+  const { create, start, stop = [], remove = [], service, records = [], isGuarded } = decision
+  const created = create && buildTask(plan, create.source, create)
+  // A new status object rules out the actions that have no version check.
+  const guarded = isGuarded ? stop.map((task) => ({ ...task, status: { ...task.status } })) : []
+  const tasks = [...(decision.tasks ?? []), ...guarded]
+  const changes = stop.length - guarded.length + remove.length + Number(start !== undefined)
+  if (!plan.hasCapacityFor([created ?? [], tasks, service ?? [], records].flat(), changes))
+    return false
   if (service !== undefined) plan.put('services', service)
-  if (record !== undefined) plan.put('slotVolumes', record)
+  for (const record of records) plan.put('slotVolumes', record)
   for (const task of tasks) plan.put('tasks', task)
   if (created !== undefined) plan.createTasks(created, copiesOf(plan, created, create?.alsoIn))
   return true

@@ -1,23 +1,26 @@
 import { hasChanges, type Choice, type ChoiceOf, type Decision, type Step } from './decision.ts'
 import type { SlotFacts } from './facts.ts'
-import { CHOSEN_RULES, RULES } from './rules.ts'
+import { CHOSEN_RULES, RULES, type Rules } from './rules.ts'
 
-const ORDERED_RULES = Object.entries(RULES)
-
-/**
- * Returns the step of the first rule that applies, or undefined if the slot needs nothing. A rule
- * that only waits for a time does not keep the later rules from acting meanwhile.
- */
+/** Returns undefined if the slot needs nothing. */
 export function decide(slot: SlotFacts): Decision | undefined {
   const { choice } = slot
-  if (choice !== undefined) return { rule: choice.type, ...decideChosen(slot, choice) }
+  return choice ? { rule: choice.type, ...decideChosen(slot, choice) } : firstStep(RULES, slot)
+}
+
+/**
+ * Returns the step of the first rule that applies. A rule that only waits for a time does not keep
+ * the later rules from acting meanwhile.
+ */
+export function firstStep<Facts>(rules: Rules<Facts>, facts: Facts): Decision | undefined {
   let wait: Decision | undefined
-  for (const [rule, check] of ORDERED_RULES) {
-    const step = check(slot)
+  for (const rule in rules) {
+    const step = rules[rule]?.(facts)
     if (step === undefined) continue
     if (hasChanges(step)) return { ...step, rule }
-    if (step.wakeAtMs === undefined) return wait ?? { ...step, rule }
-    if (step.wakeAtMs < (wait?.wakeAtMs ?? Infinity)) wait = { ...step, rule }
+    if (wait === undefined || (step.wakeAtMs ?? Infinity) < (wait.wakeAtMs ?? Infinity))
+      wait = { ...step, rule }
+    if (step.holds || step.wakeAtMs === undefined) break
   }
   return wait
 }

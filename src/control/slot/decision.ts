@@ -36,18 +36,20 @@ export interface NewTask extends TaskSeed {
  */
 export interface Step {
   readonly create?: NewTask | undefined
-  /** The successor that a node should have created by itself. */
-  readonly restart?: Task
   readonly start?: Task | undefined
   readonly stop?: readonly Task[]
   /** Tasks that are stopped, and then deleted from the history. */
   readonly remove?: readonly Task[]
-  /** New versions of the slot's tasks, its service and the record of its volumes. */
+  /** Tasks that are created or changed as given, and new versions of the other objects. */
   readonly tasks?: readonly Task[]
   readonly service?: Service | undefined
-  readonly record?: SlotVolumes | undefined
+  readonly records?: readonly SlotVolumes[]
+  /** Whether the transaction must fail if a node first reports on a task that it stops. */
+  readonly isGuarded?: true
   /** The monotonic time at which the slot must be decided again, even if nothing changes. */
   readonly wakeAtMs?: number | undefined
+  /** Whether the later rules must wait until then too. */
+  readonly holds?: true
 }
 
 export interface Decision extends Step {
@@ -59,6 +61,6 @@ export function hasChanges(step: Step): boolean {
 }
 
 /** Whether the step does nothing but stop or remove tasks. */
-export function isSeparable({ create, restart, start, tasks, service, record }: Step): boolean {
-  return (create ?? restart ?? start ?? tasks?.[0] ?? service ?? record) === undefined
+export function isSeparable({ create, start, tasks, service, records, isGuarded }: Step): boolean {
+  return (create ?? start ?? tasks?.[0] ?? service ?? records?.[0] ?? isGuarded) === undefined
 }

@@ -6,16 +6,19 @@
  * A rule that waits for a time lets the later rules act meanwhile.
  */
 import { isInterrupted, isUnenforceable, shouldRestart } from '../../store/specs/restart-policy.ts'
+import { primaryIn } from '../../store/specs/standby.ts'
 import { awaitsHandover, isTakingOver } from '../../store/specs/task-handover.ts'
-import { isTerminal, type Task } from '../../store/tables/tasks.ts'
-import { isSingle } from '../leases/lease-granter.ts'
+import { isTerminal, type Task, type TaskStandby } from '../../store/tables/tasks.ts'
 import { isOnTrial } from '../orchestrator/canaries.ts'
 import { reloaded } from '../orchestrator/config-reload.ts'
 import { finishedTask, isOccupied } from '../orchestrator/slots.ts'
 import { settingsOf } from '../orchestrator/update-settings.ts'
-import { isStandby, isUnassigned, shouldRun, isUnplaced } from '../task-state.ts'
+import { isSingle, isStandby, isUnassigned, shouldRun, isUnplaced } from '../task-state.ts'
+import { hasStarted } from '../volumes/task-volumes.ts'
+import type { Relocation } from './data-facts.ts'
 import type { Choice, ChoiceOf, Step } from './decision.ts'
 import { isRejected, type SlotFacts } from './facts.ts'
+import { markOf, PairFacts } from './pair-facts.ts'
 import {
   handOver,
   prepareUpdate,
@@ -25,8 +28,9 @@ import {
   findPreparation,
   whenReady,
 } from './replacement.ts'
+import { TakeoverFacts } from './takeover-facts.ts'
 
-type Rule = (slot: SlotFacts) => Step | undefined
+export type Rules<Facts> = Readonly<Record<string, (facts: Facts) => Step | undefined>>
 
 type ChosenRules = {
   readonly [T in Choice['type']]: (slot: SlotFacts, choice: ChoiceOf<T>) => Step | undefined
@@ -102,7 +106,7 @@ export const CHOSEN_RULES: ChosenRules = {
 }
 
 /** The rules that are tried, in this order, whenever something about a slot has changed. */
-export const RULES: Readonly<Record<string, Rule>> = {
+export const RULES: Rules<SlotFacts> = {
   /** A service that was restored from a backup runs nothing until a user resumes it. */
   'await-resume': (slot) => (slot.isOnHold ? HOLD : undefined),
 
@@ -354,8 +358,7 @@ export const RULES: Readonly<Record<string, Rule>> = {
     if (dueMs(old) > slot.nowMs) return waitFor(dueMs(old))
     if (old !== slot.newest('ended')) return { stop: [old] }
     if (isRejected(old)) return relocate(slot, old, 'at-once', Number(!isUnenforceable(old)))
-    const restart = slot.restartOf(old)
-    return { ...(restart && { restart }), stop: [old] }
+    return { tasks: [slot.restartOf(old) ?? []].flat(), stop: [old] }
   },
 
   /**
@@ -368,7 +371,7 @@ export const RULES: Readonly<Record<string, Rule>> = {
     if (old === undefined || missing === undefined || slot.hasReadyStandby) return undefined
     if (missing.type === 'wait') return waitFor(missing.untilMs)
     const step = relocate(slot, old, 'at-once')
-    return step && { ...step, record: missing.record }
+    return step && { ...step, records: missing.records }
   },
 
   /**
@@ -436,6 +439,161 @@ export const RULES: Readonly<Record<string, Rule>> = {
   },
 }
 
+/** The rules that come before all others, so that those can trust a pair's recorded primary. */
+export const TAKEOVER_RULES: Rules<TakeoverFacts> = {
+  /** Once a successor runs or has data on a third node, both of the pair's tasks stop. */
+  'end-overtaken-pair': (facts) => (facts.isOvertaken ? dissolve(facts, facts.members) : undefined),
+
+  /**
+   * A takeover is adopted: the two tasks swap their roles, the data's location follows, and the
+   * jobs that were running on the old data start again.
+   */
+  'adopt-takeover'(facts) {
+    const { pair, slot, turn } = facts
+    if (primaryIn(pair, turn) === pair.primaryNodeId) return undefined
+    const { standby: _mark, ...primary } = facts.standby
+    const mark = markOf({ ...pair, turn, primaryNodeId: primary.nodeId })
+    // The old primary's task is not stopped, because it may already have taken over again.
+    const own = slot.live.filter(({ nodeId }) => nodeId === pair.primaryNodeId)
+    const deposed =
+      own.findLast(hasStarted) ?? own.findLast((t) => t.desiredState === 'running') ?? own.at(-1)
+    const standby = deposed ? asStandby(deposed, mark) : facts.standbyFor(primary, mark)
+    const { records, strays, reruns } = facts.dataAfter(primary)
+    const others = [...slot.live.filter((task) => task !== deposed), ...strays]
+    return {
+      tasks: [primary, standby ?? [], reruns].flat(),
+      records,
+      stop: others,
+      isGuarded: true,
+    }
+  },
+
+  /** If the nodes have swapped an even number of times, only the new turn is recorded. */
+  'record-turn': ({ pair, standby, turn }) =>
+    turn > pair.turn ? write([{ ...standby, standby: markOf({ ...pair, turn }) }]) : undefined,
+
+  /** A successor on a third node that has not run yet is dropped if a node of the pair returns. */
+  'drop-displaced'(facts) {
+    const displaced = facts.rivals.filter((task) => facts.isDisplaced(task))
+    return displaced.length > 0 ? { stop: displaced, isGuarded: true } : undefined
+  },
+}
+
+/** The rules for a slot's standby, which are tried after all other tasks have been placed. */
+export const STANDBY_RULES: Rules<PairFacts> = {
+  /** The standby of a lost primary gets its delay, and the time to report, to take over. */
+  'await-takeover': ({ takeoverDueMs }) => waitFor(takeoverDueMs),
+
+  /**
+   * The standby's node is recorded with the slot's data, and no longer counts as a scheduled copy.
+   */
+  'record-standby': ({ correctedRecord }) => correctedRecord && { records: [correctedRecord] },
+
+  /** The pair ends at once if the standby's node has left the swarm, or the slot is empty. */
+  'end-pair': (facts) =>
+    facts.isStandbyGone || !isOccupied(facts.slot) ? dissolve(facts) : undefined,
+
+  /**
+   * If the primary's node is drained, a standby that is ready is asked to take over with a final
+   * copy, once the jobs on the same data have stopped. The pair is then left alone until it
+   * answers.
+   */
+  'request-takeover'(facts) {
+    const { pair, standby } = facts
+    if (facts.isTakeoverPending) return HOLD
+    if (!facts.canRelieve) return undefined
+    if (facts.hasStoppingUsers) return HOLD
+    return { tasks: [{ ...standby, standby: { ...markOf(pair), isRequested: true } }] }
+  },
+
+  /**
+   * The standby is retired if the label is removed, a node is drained or no longer qualifies, or it
+   * has declined a takeover. No standby is retired while it may be the slot's only running task.
+   */
+  'retire-standby'(facts) {
+    if (!facts.isObsolete) return undefined
+    return (
+      holdUntil(facts, facts.retireAtMs) ?? holdUntil(facts, facts.copiedAtMs) ?? dissolve(facts)
+    )
+  },
+
+  /** A new takeover delay restarts nothing. */
+  'change-delay': ({ pair, standby, delayMs }) =>
+    delayMs === pair.delayMs
+      ? undefined
+      : write([{ ...standby, standby: markOf({ ...pair, delayMs }) }]),
+
+  /**
+   * A standby whose node has been down for 5 minutes is retired if another node can take its place.
+   * After a takeover on an old copy, its node gets a day.
+   */
+  'retire-unreachable'(facts) {
+    if (facts.isStandbyUp) return undefined
+    const wait = holdUntil(facts, facts.giveUpAtMs) ?? holdUntil(facts, facts.retireAtMs)
+    return wait ?? (facts.hasOtherNode ? dissolve(facts) : HOLD)
+  },
+
+  /**
+   * A standby that its node has not restarted is replaced 30 seconds after its restart delay. After
+   * a second failure, another node is preferred.
+   */
+  'restart-standby'(facts) {
+    if (!hasEnded(facts.standby)) return undefined
+    const wait = holdUntil(facts, facts.restartAtMs)
+    const mayMove = !wait && facts.hasFailedRepeatedly && facts.retireAtMs <= facts.nowMs
+    return wait ?? (mayMove && facts.hasOtherNode ? dissolve(facts) : replaceStandby(facts))
+  },
+
+  /** The standby keeps the old spec until the new primary has passed its monitoring period. */
+  'update-standby'(facts) {
+    const { updateAtMs } = facts
+    if (updateAtMs === Infinity) return undefined
+    return (
+      holdUntil(facts, updateAtMs) ?? holdUntil(facts, facts.retireAtMs) ?? replaceStandby(facts)
+    )
+  },
+}
+
+/** The rules whose facts another planner has gathered, often from several slots. */
+export const OTHER_RULES = {
+  /** A slot whose only task is running gets a standby, if another node of its site suits it. */
+  'add-standby': (standby: Task): Step => ({ tasks: [standby] }),
+
+  /** A standby is retired if a pending task fits only in its place. */
+  'yield-standby': (facts: PairFacts): Step => dissolve(facts),
+
+  /**
+   * If a slot's data turns out to be on another node, or a service that shares it has started
+   * there, the tasks elsewhere stop. They would otherwise bring the old data back. A job starts
+   * again.
+   */
+  'follow-data': ({ records, strays, reruns }: Relocation): Step => ({
+    records,
+    stop: strays,
+    tasks: reruns,
+  }),
+
+  /** The tasks of a removed service are stopped, and then deleted. */
+  'remove-service': (task: Task): Step => ({ remove: [task] }),
+}
+
+/** Ends a pair, after which its other task runs whatever the turn was. */
+function dissolve(facts: PairFacts | TakeoverFacts, others: readonly Task[] = []): Step {
+  return { stop: [facts.standby, ...others], records: facts.finalRecords, isGuarded: true }
+}
+
+/** Keeps the pair if the standby's node can have a new one. */
+function replaceStandby(facts: PairFacts): Step {
+  const { standby, nextStandby } = facts
+  if (nextStandby !== undefined) return { tasks: [nextStandby], stop: [standby], isGuarded: true }
+  return facts.isPrimaryUp ? (holdUntil(facts, facts.retireAtMs) ?? dissolve(facts)) : HOLD
+}
+
+function asStandby(task: Task, standby: TaskStandby): Task {
+  const { handover: _handover, lateSince: _lateSince, ...rest } = task
+  return { ...rest, desiredState: 'running', standby }
+}
+
 /** The tasks that keep the slot occupied go last, so that a later pass resumes the removal. */
 function removeAll(slot: SlotFacts): Step {
   const kept = slot.all.filter(({ desiredState }) => desiredState !== 'remove')
@@ -453,10 +611,13 @@ function evict(slot: SlotFacts, task: Task, reason: string): Step | undefined {
   if (move?.isCopying === true) return undefined
   const keepsStatus = hasEnded(task) || isSingle(task) || move !== undefined
   const tasks = keepsStatus ? [] : [slot.rejected(task, reason)]
-  const source = slot.nodeId === '' ? slot.successorSource(task) : undefined
+  const isOver = hasEnded(task) && !shouldRestart(task)
+  const isCurrent = slot.nodeId === '' && slot.live.includes(task) && !slot.isBetweenRuns
+  const source = isCurrent && !isOver ? slot.successorSource(task) : undefined
   const isServed = slot.live.some((other) => other !== task && slot.isServing(other))
-  // An empty slot would be filled with the service's spec, even if that has paused its update.
-  if (source === undefined || source === slot.service || isServed) return { tasks, stop: [task] }
+  // Scaling fills no slot of a job again, and uses the service's spec even if that has failed.
+  const isRefilled = source === slot.service && !slot.isJob
+  if (source === undefined || isRefilled || isServed) return { tasks, stop: [task] }
   return { tasks, ...replace(slot, task, 'at-once', { source, stop: slot.live }) }
 }
 
@@ -493,6 +654,12 @@ function waitFor(wakeAtMs: number | undefined): Step | undefined {
 }
 
 /** Returns undefined once the time has come. */
-function waitUntil({ nowMs }: SlotFacts, atMs: number): Step | undefined {
+function waitUntil({ nowMs }: Pick<SlotFacts, 'nowMs'>, atMs: number): Step | undefined {
   return atMs > nowMs ? { wakeAtMs: atMs } : undefined
+}
+
+/** Like `waitUntil`, but the later rules wait too. */
+function holdUntil(facts: Pick<SlotFacts, 'nowMs'>, atMs: number): Step | undefined {
+  const wait = atMs === Infinity ? HOLD : waitUntil(facts, atMs)
+  return wait && { ...wait, holds: true }
 }

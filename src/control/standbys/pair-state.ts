@@ -117,9 +117,3 @@ export function isHeldByPair(plan: Plan, task: Pick<Task, 'serviceId' | 'slot'>)
   if (!isUp(plan, primaryNodeId)) return takeoverDueMs(plan, paired) !== undefined
   return isDrained(plan, primaryNodeId) || isTakeoverPending(plan, paired)
 }
-
-/** Whether the time has come. If not, the task's slot is planned again when it does. */
-export function isDue(plan: Plan, task: Task, timeMs: number): boolean {
-  if (timeMs > plan.context.nowMs) plan.requeueSlotAt(task, timeMs)
-  return timeMs <= plan.context.nowMs
-}

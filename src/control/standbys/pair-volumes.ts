@@ -11,13 +11,14 @@ import { startedVolumesOf, type Task } from '../../store/tables/tasks.ts'
 import type { StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Plan } from '../plan.ts'
+import { siteOfSlot } from '../sites/site-slots.ts'
 import { claimsOf, reportOf } from '../volumes/claims.ts'
 import { DISMISSED_MAX, LOCATIONS_MAX, withFields, withoutCopies } from '../volumes/copy-records.ts'
 import { allowsNode, sharersOf } from '../volumes/partners.ts'
 import { isGone, locationOn, withReportedCopies } from '../volumes/reported-volumes.ts'
 import { ownersOf } from '../volumes/shared-volumes.ts'
 import { earlierVolumes, hasLocalData, locationOf } from '../volumes/volume-records.ts'
-import { siteOfSlot } from '../sites/site-slots.ts'
+import { rollbackOf, type PairedSlot } from './pair-state.ts'
 
 /**
  * Returns the records of the slot and of its jobs, as they are once the standby is the primary.
@@ -90,13 +91,21 @@ export function isCopiedOnlyByPair(
   })
 }
 
-/** Lists the copy of a retired standby as a leftover, so that a move sends only the changes. */
-export function withStandbyCopy({ store }: Plan, record: SlotVolumes, nodeId: string): SlotVolumes {
+/**
+ * Returns the slot's record as it is once the pair has ended, and its nodes no longer report a
+ * rollback. The standby's copy is listed as a leftover, so that a move sends only the changes.
+ */
+export function recordsAfterPair(plan: Plan, paired: PairedSlot): SlotVolumes[] {
+  const [{ store }, { nodeId }] = [plan, paired.standby]
+  const record = ownRecord(plan, paired.standby)
+  if (record === undefined) return []
   const { copies: reported = [] } = withReportedCopies(store, record)
   const { copies: others = [] } = withoutCopies(record, nodeId, record.current.volumes)
   const left = reported.filter((copy) => copy.nodeId === nodeId)
   const copies = [...others, ...left.map((copy) => ({ ...copy, index: store.index }))]
-  return withFields(record, { copies, standbyNodeId: undefined })
+  const rollback = rollbackOf(paired)
+  const used = rollback && { usedCopy: { takenMs: rollback.takenMs, ageMs: rollback.ageMs } }
+  return [withFields(record, { copies, standbyNodeId: undefined, ...used })]
 }
 
 /**

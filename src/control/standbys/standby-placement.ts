@@ -88,16 +88,10 @@ export class StandbyPlacement {
     return usage !== undefined && passes(LOAD_FILTERS, this.#requirements, usage)
   }
 
-  /**
-   * Writes the standby together with `others`. Returns false if it lacks an address, or the plan is
-   * full.
-   */
-  maybeCreate(nodeId: string, standby: TaskStandby, others: readonly Task[] = []): boolean {
-    const { plan } = this.#context
+  /** Returns a new standby on the node, or undefined if it would get no address. */
+  standbyOn(nodeId: string, standby: TaskStandby): Task | undefined {
     const task = this.#assignedTo(nodeId)
-    return (
-      task !== undefined && plan.maybePutAll([...others, { ...task, id: plan.newId(), standby }])
-    )
+    return task && { ...task, id: this.#context.plan.newId(), standby }
   }
 
   #assignedTo(nodeId: string): Task | undefined {

@@ -10,23 +10,25 @@ import { allowedStandbyDelayMs } from '../commands/standby-rules.ts'
 import type { Indexes } from '../indexes/indexes.ts'
 import type { Slot } from '../indexes/slot-index.ts'
 import type { Observations } from '../observations.ts'
+import { serviceOfPair } from '../orchestrator/canary-slots.ts'
 import type { Plan } from '../plan.ts'
+import { usagesFor } from '../scheduler/site-filters.ts'
+import { applyToSlot, applyRule } from '../slot/apply.ts'
+import { firstStep } from '../slot/decide.ts'
+import { PairFacts, newStandby, type StandbyContext } from '../slot/pair-facts.ts'
+import { TAKEOVER_RULES, STANDBY_RULES } from '../slot/rules.ts'
+import { TakeoverFacts } from '../slot/takeover-facts.ts'
 import { isPending, isReleased } from '../task-state.ts'
 import type { Worklist } from '../worklist.ts'
-import { dissolve, followPair } from './adoption.ts'
 import { findDemands, type Demand } from './demands.ts'
 import { pairedSlot } from './pair-state.ts'
 import { StandbyPlacement } from './standby-placement.ts'
-import { mayRetire, planStandby, type UpkeepContext } from './standby-upkeep.ts'
-import { serviceOfPair } from '../orchestrator/canary-slots.ts'
-import { usagesFor } from '../scheduler/site-filters.ts'
 
 type SlotId = Pick<Task, 'serviceId' | 'slot'>
 
 interface Components {
   readonly worklist: Worklist
   readonly observations: Observations
-  readonly isReachable: (nodeId: string) => boolean
 }
 
 export class StandbyPlanner {
@@ -77,7 +79,9 @@ export class StandbyPlanner {
         const id = { serviceId, slot }
         this.#due.set(slotKey(id), id)
         const paired = pairedSlot(plan, id)
-        if (paired !== undefined) followPair({ plan, service, observations }, paired)
+        if (paired === undefined) continue
+        const context = { plan, service, observations }
+        applyToSlot(context, slot, firstStep(TAKEOVER_RULES, new TakeoverFacts(context, paired)))
       }
     }
     return plan.hasChanged('tasks') || plan.truncated
@@ -92,7 +96,7 @@ export class StandbyPlanner {
   maintain(plan: Plan): void {
     if (!this.hasWork || !plan.hasCapacity()) return
     const demands = findDemands(plan)
-    const contexts = new Map<string, UpkeepContext | undefined>()
+    const contexts = new Map<string, StandbyContext | undefined>()
     this.#rankedNodes = 0
     for (const [key, id] of this.#due) {
       if (plan.truncated || this.#rankedNodes >= this.#rankedNodesMax) return
@@ -115,19 +119,27 @@ export class StandbyPlanner {
 
   #freeCapacity(plan: Plan, demand: Demand): void {
     if (plan.indexes.standbys.size === 0) return
-    const obstacles = demand.obstacles((standby) => {
+    const factsOf = (standby: Task): PairFacts | undefined => {
       const paired = pairedSlot(plan, standby)
-      return paired !== undefined && mayRetire({ ...this.#components, plan }, paired)
+      const context = paired && this.#context(plan, paired.slot, [])
+      return context && new PairFacts(context, paired)
+    }
+    const obstacles = demand.obstacles((standby) => {
+      const { retireAtMs = Infinity } = factsOf(standby) ?? {}
+      if (retireAtMs <= plan.context.nowMs) return true
+      if (retireAtMs < Infinity) plan.requeueSlotAt(standby, retireAtMs)
+      return false
     })
-    for (const standby of obstacles) dissolve(plan, standby)
+    for (const facts of obstacles.flatMap((standby) => factsOf(standby) ?? []))
+      applyRule(plan, 'yield-standby', facts)
   }
 
-  #context(plan: Plan, slot: Slot, demands: readonly Demand[]): UpkeepContext | undefined {
+  #context(plan: Plan, slot: Slot, demands: readonly Demand[]): StandbyContext | undefined {
     const task = at(slot.all, 0)
     const stored = plan.get('services', task.serviceId)
     if (stored === undefined) return undefined
     const service = serviceOfPair(plan, stored, slot)
-    const context = { ...this.#components, plan, service }
+    const context = { plan, service, observations: this.#components.observations }
     const TaskTemplate = plan.decrypted({ ...task, spec: service.spec.TaskTemplate }).spec
     const delayMs = allowedStandbyDelayMs(plan.store, { ...service.spec, TaskTemplate })
     const findNode = (primary: Task): string | undefined => {
@@ -139,4 +151,13 @@ export class StandbyPlanner {
     }
     return { ...context, delayMs, findNode }
   }
+}
+
+function planStandby(context: StandbyContext, slot: Slot): void {
+  const { plan, service } = context
+  const paired = pairedSlot(plan, { serviceId: service.id, slot: slot.number })
+  const added = paired === undefined ? newStandby(context, slot) : undefined
+  if (added !== undefined) applyRule(plan, 'add-standby', added)
+  else if (paired !== undefined)
+    applyToSlot(context, slot.key, firstStep(STANDBY_RULES, new PairFacts(context, paired)))
 }

@@ -13,6 +13,7 @@ import { removeNode, removeService, updateNode } from '../commands/commands.ts'
 import { Prediction } from '../prediction/prediction.ts'
 import type { TaskChange } from '../prediction/task-changes.ts'
 import { DATA_GRACE_MS } from '../returning-nodes.ts'
+import { REPLACE_AFTER_MS, RETIRE_AFTER_MS } from '../slot/pair-facts.ts'
 import { isPending, isStandby, withoutStandbys } from '../task-state.ts'
 import { FakeSite, STANDBY } from '../testing/fake-site.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
@@ -28,7 +29,6 @@ import {
 import { HOURLY, PIN, database } from '../testing/volume-fixture.ts'
 import { reportOf } from '../volumes/claims.ts'
 import { chooseVolumes } from '../volumes/volume-choices.ts'
-import { REPLACE_AFTER_MS, RETIRE_AFTER_MS } from './standby-upkeep.ts'
 
 const DB = database(STANDBY)
 const WEB = serviceSpec('web', 1, { Labels: STANDBY })

@@ -21,8 +21,8 @@ import { Planner } from '../planner.ts'
 import { findAbsence, isUnneededSuccessor } from '../returning-nodes.ts'
 import { hostPortKeys, sharesResources } from '../scheduler/node-usage.ts'
 import { isIndependent } from '../scheduler/placement.ts'
+import { CONTACT_RETRY_MS } from '../slot/pair-facts.ts'
 import { pairedSlot } from '../standbys/pair-state.ts'
-import { CONTACT_RETRY_MS } from '../standbys/standby-upkeep.ts'
 import {
   byAge,
   isPending,

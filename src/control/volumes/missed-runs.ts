@@ -1,7 +1,7 @@
 /**
  * Makes a record follow a slot that has run on another node without the leader's knowledge: after a
  * takeover in a pair that was removed before it could report, or when a new cluster was forced on
- * an old replica. The old volumes are never touched, and are reported if they may have other writes.
+ * an old replica. The old volumes are kept, and are reported if they may have other writes.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { SlotVolumes, VolumeCopy } from '../../store/tables/slot-volumes.ts'

@@ -11,18 +11,17 @@ import {
   type VolumeClaim,
   type VolumeLocation,
 } from '../../store/tables/slot-volumes.ts'
-import {
-  lacksData,
-  startedVolumesOf,
-  type Task,
-  type TaskStatus,
-} from '../../store/tables/tasks.ts'
+import { startedVolumesOf, type Task, type TaskStatus } from '../../store/tables/tasks.ts'
 import type { SlotKey } from '../indexes/slot-index.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
 import { isUsable } from '../orchestrator/slots.ts'
 import type { Plan } from '../plan.ts'
+import { siteOfSlot } from '../sites/site-slots.ts'
+import { withSiteMark } from '../sites/site-volumes.ts'
+import { applyRule } from '../slot/apply.ts'
+import { relocationOf } from '../slot/data-facts.ts'
 import { pairAt } from '../standbys/pair-state.ts'
-import { isStandby, isUnassigned, shouldRun } from '../task-state.ts'
+import { isStandby, shouldRun } from '../task-state.ts'
 import { claimsOf, startsAfresh, substituteVolumeId } from './claims.ts'
 import { completeCopies, withFields } from './copy-records.ts'
 import { allowsNode, sharersOf } from './partners.ts'
@@ -36,9 +35,8 @@ import {
   hasLocalData,
   locationOf,
   withCurrentLocation,
+  withReleased,
 } from './volume-records.ts'
-import { siteOfSlot } from '../sites/site-slots.ts'
-import { withSiteMark } from '../sites/site-volumes.ts'
 
 /**
  * Maximum number of records (about 500 bytes each) kept for removed services. The oldest are
@@ -111,28 +109,6 @@ function newVolumes(plan: Plan, before: SlotData | undefined, task: Task): Start
   if (before?.current.nodeId !== task.nodeId || !pairAt(plan, before.current)) return volumes
   const claimedIds = new Set(claimsOf(before).map(({ version }) => version?.volumeId))
   return volumes?.filter(({ version }) => !claimedIds.has(version.volumeId))
-}
-
-/** A service that was created again with other volumes may still return to the old ones. */
-function withReleased(data: SlotData, stored: SlotVolumes | undefined): SlotData {
-  const marked = withFields(data, { siteVolumeIds: stored?.siteVolumeIds })
-  if (stored?.serviceId !== '' || data.claims === undefined) return marked
-  return withFields(marked, { earlier: earlierVolumes(stored, data.current.volumes) })
-}
-
-/**
- * Gives a slot that has found existing data its first record, before its task is assigned. Returns
- * false if the plan is full.
- */
-export function maybeRecordFound(plan: Plan, task: Task): boolean {
-  const data = features(plan.store).volumeIdentities ? findSlotData(plan, task) : undefined
-  if (data === undefined) return true
-  const { serviceId, slot } = task
-  const id = slotVolumesId(task.serviceName, slot)
-  const stored = plan.get('slotVolumes', id)
-  if (stored?.serviceId === serviceId) return true
-  const meta = stored?.meta ?? plan.newMeta()
-  return plan.maybePut('slotVolumes', { ...withReleased(data, stored), id, serviceId, slot, meta })
 }
 
 /** A slot may have to move the volumes that it has found before any of its tasks can start. */
@@ -243,22 +219,7 @@ function maybeFollow(plan: Plan, record: SlotVolumes, start: Start): boolean {
  * Returns false, and changes nothing, if the plan is full.
  */
 export function maybeRelocate(plan: Plan, records: readonly SlotVolumes[]): boolean {
-  const strays = records.flatMap((record) => {
-    return strayTasks(plan.slots.get(record.serviceId, record.slot)?.live ?? [], record)
-  })
-  // Stopping a job's task would end its run. One that waits for its data is replaced anyway.
-  const tasks = strays.filter((task) => task.jobIteration === undefined || !lacksData(task))
-  if (!plan.hasCapacity(records.length + tasks.length) || !plan.maybePutAll([], records))
-    return false
-  for (const task of tasks) plan.setDesiredState(task, 'shutdown')
-  return true
-}
-
-/** Returns those of the slot's tasks that are assigned to another node than the record names. */
-export function strayTasks(tasks: readonly Task[], { current }: SlotData): Task[] {
-  return tasks.filter((task) => {
-    return shouldRun(task) && !isUnassigned(task) && task.nodeId !== current.nodeId
-  })
+  return applyRule(plan, 'follow-data', relocationOf(plan, records))
 }
 
 /** Keeps the records of a removed service for a later service of the same name. */

@@ -17,10 +17,11 @@ import { shouldRun } from '../task-state.ts'
 import { claimsOf, reportOf, reportsNamed, substituteVolumeId } from './claims.ts'
 import { withFields, withoutCopies } from './copy-records.ts'
 import { recordsAfterMissedRun } from './missed-runs.ts'
-import { maybeRelocate, strayTasks } from './record-starts.ts'
+import { maybeRelocate } from './record-starts.ts'
 import { isGone, onRejoinedNode } from './reported-volumes.ts'
 import { ownersOf } from './shared-volumes.ts'
 import { hasStarted } from './task-volumes.ts'
+import { strayTasks } from './volume-records.ts'
 
 /** Maximum number of volume names that one pass examines. */
 const NAMES_PER_PASS = 200

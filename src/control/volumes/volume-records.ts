@@ -301,3 +301,32 @@ export function slotsWithData(plan: Plan, service: Service): readonly number[] {
   const records = plan.store.find('slotVolumes', 'serviceId', service.id)
   return records.map(({ slot }) => slot).toSorted((a, b) => a - b)
 }
+
+/** Returns those of the slot's tasks that are assigned to another node than the record names. */
+export function strayTasks(tasks: readonly Task[], { current }: SlotData): Task[] {
+  return tasks.filter((task) => {
+    return shouldRun(task) && !isUnassigned(task) && task.nodeId !== current.nodeId
+  })
+}
+
+/** A service that was created again with other volumes may still return to the old ones. */
+export function withReleased(data: SlotData, stored: SlotVolumes | undefined): SlotData {
+  const marked = withFields(data, { siteVolumeIds: stored?.siteVolumeIds })
+  if (stored?.serviceId !== '' || data.claims === undefined) return marked
+  return withFields(marked, { earlier: earlierVolumes(stored, data.current.volumes) })
+}
+
+/**
+ * Gives a slot that has found existing data its first record, before its task is assigned. Returns
+ * false if the plan is full.
+ */
+export function maybeRecordFound(plan: Plan, task: Task): boolean {
+  const data = features(plan.store).volumeIdentities ? findSlotData(plan, task) : undefined
+  if (data === undefined) return true
+  const { serviceId, slot } = task
+  const id = slotVolumesId(task.serviceName, slot)
+  const stored = plan.get('slotVolumes', id)
+  if (stored?.serviceId === serviceId) return true
+  const meta = stored?.meta ?? plan.newMeta()
+  return plan.maybePut('slotVolumes', { ...withReleased(data, stored), id, serviceId, slot, meta })
+}

@@ -2,7 +2,7 @@
 import * as fc from 'fast-check'
 import { LATEST_FORMAT } from '../../../store/format.ts'
 import { RETURN_GRACE_MS } from '../../returning-nodes.ts'
-import { RETIRE_AFTER_MS } from '../../standbys/standby-upkeep.ts'
+import { RETIRE_AFTER_MS } from '../../slot/pair-facts.ts'
 import { FakeSwarm } from '../fake-swarm.ts'
 import { watchHandovers } from '../handover-oracle.ts'
 import { watchPairs } from '../pair-oracle.ts'
