@@ -173,7 +173,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   cli: [
     'image/peers/image-rates.ts',
     'monitoring/usage/interfaces.ts',
-    'control/volumes/task-volumes.ts',
+    'control/model/task-volumes.ts',
     'runtime/classes/runtime-definition.ts',
     'image/oci/platform.ts',
     'image/oci/reference.ts',
@@ -193,6 +193,12 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   ],
 }
 
+/** The subfolders of `src/control/` from the bottom up. Each may import only from earlier ones. */
+const CONTROL_LAYERS = [
+  ...['model', 'plan', 'allocator', 'state', 'volumes', 'scheduler', 'slot', 'services', 'leases'],
+  ...['planner', 'transfers', 'image-copies', 'commands', 'explain', 'prediction', 'testing'],
+]
+
 /** The top-level folders from the bottom up. Each may import only from itself and earlier ones. */
 const TOP_LEVEL_FOLDERS = ['src', 'examples', 'scripts', 'cluster-tests', 'bench']
 
@@ -209,6 +215,16 @@ interface Ban {
 }
 
 const BANNED: readonly Ban[] = [
+  {
+    where: /^src\/control\/(?!slot\/apply\.ts|plan\/plan\.ts|.*\.test\.ts|testing\/)/,
+    what: /\.(?:setDesiredState|createTasks)\(|\.put\('tasks'/,
+    instead: 'only slot/apply.ts creates, starts or stops tasks; add a rule to slot/rules.ts',
+  },
+  {
+    where: /^src\/control\/slot\/(?!apply\.ts|.*\.test\.ts)/,
+    what: /\.(?:maybePut|put|remove|requeue\w+|hasCapacity(?:For)?)\(/,
+    instead: 'facts and rules only read the plan; return a step instead',
+  },
   {
     where: /^src\/raft\/core\//,
     what: /from 'node:|\b(?:Date\.now|Math\.random|setTimeout|setInterval|performance\.now|process\.)\b/,
@@ -317,6 +333,18 @@ test('the source tree is tidy', (t) => {
     findings.map((finding) => `${finding.at}: ${finding.what}`),
     [],
   )
+})
+
+test('the subfolders of control/ form layers', (t) => {
+  t.deepEqual(readdirSync('src/control').toSorted(), CONTROL_LAYERS.toSorted())
+  const layerOf = (path: string): number =>
+    path.startsWith('src/control/') ? CONTROL_LAYERS.indexOf(path.split('/')[2] ?? '') : -1
+  const upwards = globSync('src/control/**/*.ts', { exclude: ['**/*.test.ts'] }).flatMap((path) =>
+    importedFiles(path, readFileSync(path, 'utf8'))
+      .filter((target) => layerOf(target) > layerOf(path))
+      .map((target) => `${path} may not import ${target}`),
+  )
+  t.deepEqual(upwards, [])
 })
 
 test('every folder has an import rule, and no rule points upwards', (t) => {

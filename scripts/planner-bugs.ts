@@ -6,47 +6,55 @@ import * as fc from 'fast-check'
 import type { SourceEdit } from './bundle.ts'
 import { HELP, exitWithUsage, parseCommandLine } from './usage.ts'
 
+const RULES = 'src/control/slot/rules.ts'
+
 const BUGS: Readonly<Record<string, SourceEdit>> = {
   /** A node that returns keeps a job's task, and its successor runs too (fixed by 70c6f779). */
   'job-runs-twice': {
-    path: 'src/control/orchestrator/jobs.ts',
-    find: /if \(.*\) trimSlot\(.*/,
-    replacement: '',
+    path: RULES,
+    find: /(?<='(?:stop-duplicates|drop-unneeded)'\(slot\) \{)/g,
+    replacement: 'if (slot.isJob) return undefined;',
   },
   /** An update stops a task before its successor has the new image (fixed by 89658684). */
   'stop-before-download': {
-    path: 'src/control/orchestrator/rolling-update.ts',
-    find: /startFirst \? undefined : taskToKeep\(context, outdated\)/,
-    replacement: 'undefined',
+    path: RULES,
+    find: /if \(kept !== undefined\) return prepareUpdate\(slot, kept\)/,
+    replacement: '',
+  },
+  /** A drain does the same. */
+  'drain-before-download': {
+    path: 'src/control/slot/facts.ts',
+    find: /this\.#coversDownload\(task\) \? 'draining' : /,
+    replacement: '',
   },
   /** A `single` slot stays down for as long as its old node is down. */
   'single-never-fails-over': {
-    path: 'src/control/orchestrator/restarts.ts',
-    find: / \|\| hasLeaseExpired\(plan, task\)/,
+    path: RULES,
+    find: /isSingle\(task\) \? slot\.leaseEndMs\(task\) : /,
     replacement: '',
   },
   /** An update does not count the replicas that it has already taken down. */
   'parallelism-ignored': {
-    path: 'src/control/orchestrator/rolling-update.ts',
-    find: /settings\.parallelism - taken/,
-    replacement: 'settings.parallelism',
+    path: 'src/control/services/rolling-update.ts',
+    find: /(?<=parallelism) - (?:taken|down\.length)/g,
+    replacement: '',
   },
   /** A replica that is added or fails over during a canary phase gets the version on trial. */
   'canary-spreads': {
-    path: 'src/control/orchestrator/slots.ts',
+    path: 'src/control/state/slots.ts',
     find: /seed\.mayBeCanary === true \? source : promotedService\(source\)/,
     replacement: 'source',
   },
   /** An update replaces the slots outside the canary nodes before its promotion. */
   'promotion-ignored': {
-    path: 'src/control/orchestrator/rolling-update.ts',
-    find: /awaitsPromotion\(context, slot\) \|\| /,
-    replacement: '',
+    path: 'src/control/slot/canary-slots.ts',
+    find: /if \(service\.canary === undefined\) return false/,
+    replacement: 'return false',
   },
   /** A drain stops a database with a standby before its data has been copied. */
   'standby-does-not-move': {
-    path: 'src/control/volumes/volume-policy.ts',
-    find: / \?\? standbyCause\(view\.store, specs\)/,
+    path: 'src/store/specs/data-policy.ts',
+    find: / \?\? standby\b/,
     replacement: '',
   },
 }

@@ -3,11 +3,11 @@
  * which the two would write different things. Only this planner's transactions are applied.
  */
 import { execFileSync } from 'node:child_process'
-import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { globSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import * as fc from 'fast-check'
 import { seededRandom } from '../src/base/random.ts'
-import type { Planner } from '../src/control/planner.ts'
+import type { Planner } from '../src/control/planner/planner.ts'
 import type { FakeSwarm } from '../src/control/testing/fake-swarm.ts'
 import {
   anyOlderScenario,
@@ -61,7 +61,8 @@ async function loadPlanner(revision: string): Promise<typeof Planner> {
   try {
     const input = execFileSync('git', ['archive', revision, 'src'], { maxBuffer: Infinity })
     execFileSync('tar', ['-x', '-C', directory], { input })
-    const loaded: { Planner: typeof Planner } = await import(`${directory}/src/control/planner.ts`)
+    const [path = ''] = globSync(`${directory}/src/control/**/planner.ts`)
+    const loaded: { Planner: typeof Planner } = await import(path)
     return loaded.Planner
   } finally {
     rmSync(directory, { recursive: true })

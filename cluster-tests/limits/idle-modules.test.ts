@@ -43,7 +43,8 @@ const LOADED_ON_DEMAND = [
   'src/compose/schema.ts',
   'src/control/explain/',
   'src/control/prediction/',
-  'src/control/volumes/transfers/',
+  'src/control/transfers/volume-loop.ts',
+  'src/control/transfers/job-',
   'src/node/admission/task-checks.ts',
   'src/setup/doctor/',
   // The check for ignored settings always loads the path and the parser of the settings file.

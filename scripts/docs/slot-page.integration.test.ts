@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
-import { CHOSEN_RULES, RULES } from '../../src/control/slot/rules.ts'
+import * as RULE_TABLES from '../../src/control/slot/rules.ts'
 import { ROOT } from './reference-pages.ts'
 import { SLOT_PAGE, buildSlotPage } from './slot-page.ts'
 
@@ -11,10 +11,8 @@ test('the planner does what its reference page says', async (t) => {
   t.is(await buildSlotPage(ROOT), page, 'if the change is intended, run "npm run docs"')
 })
 
-test('the page describes every rule, in order', (t) => {
+test('the page describes every rule', (t) => {
   const names = [...page.slice(page.indexOf('## Rules')).matchAll(/^\| `([a-z-]+)` \| \w/gm)]
-  t.deepEqual(
-    names.map(([, name]) => name),
-    Object.keys({ ...CHOSEN_RULES, ...RULES }),
-  )
+  const rules = Object.values(RULE_TABLES).flatMap((table) => Object.keys(table))
+  t.deepEqual(new Set(names.map(([, name]) => name)), new Set(rules))
 })

@@ -58,8 +58,14 @@ export async function buildSlotPage(root: string): Promise<string> {
     sections.push(`### ${condition}`, table(['Data policy', 'Copy', ...Object.keys(PHASES)], rows))
   }
   const source = readFileSync(join(root, 'src/control/slot/rules.ts'), 'utf8')
-  const [, chosen = '', ordered = ''] = source.split(/^export const \w*RULES\b/m)
-  const parts = [INTRODUCTION, ...sections, CHOSEN, rules(chosen), ORDERED, rules(ordered)]
+  const tables = source.matchAll(
+    /^\/\*\*((?:[^*]|\*(?!\/))*)\*\/\nexport const \w*RULES\b([^]*?)^\}/gm,
+  )
+  const ruleParts = [...tables].flatMap(([, comment = '', body = '']) => [
+    prose(comment),
+    rules(body),
+  ])
+  const parts = [INTRODUCTION, ...sections, RULES_INTRODUCTION, ...ruleParts]
   return `${parts.join('\n\n')}\n`
 }
 
@@ -77,17 +83,19 @@ ${OUTCOME_MS / 1000} seconds after something has happened to its node. The colum
 image is still downloading, the update has been paused by a failure, or it is limited to [canaries](canaries.md) on other nodes.
 The replica keeps its version unless the cell says "updated". A replica that starts on a copy or without its data is reported by \`skein status\`.`
 
-const CHOSEN = `## Rules
+const RULES_INTRODUCTION = `## Rules
 
-Scaling, updates, rebalancing and the checks of a node compare slots with each other. They only choose a slot, and one of these rules then decides it.`
+The rules of a table are tried in order, and the first one that changes something or leaves the slot alone wins. The slot is then decided
+again. A rule that is only waiting for a time lets the later ones act meanwhile, unless it concerns a standby.`
 
-const ORDERED = `Whenever something about a slot changes, these rules are tried in order. The first one that changes something or holds the slot
-wins, and the slot is then decided again. A rule that waits for a time lets the later ones act meanwhile.`
+function prose(comment: string): string {
+  return comment.replaceAll(/\n\s*\*?/g, '').trim()
+}
 
 function rules(source: string): string {
   const entries = [...source.matchAll(/^ {2}\/\*\*([^]*?)\*\/\n {2}'?([a-z-]+)/gm)]
   const rows = entries.map(([, comment = '', name]) => {
-    return [`\`${name}\``, comment.replaceAll(/\n\s*\*?/g, '').trim()]
+    return [`\`${name}\``, prose(comment)]
   })
   return table(['Rule', 'Decision'], rows)
 }

@@ -57,15 +57,15 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
   ].map((field) => `service.EndpointSpec.Ports[].${field}`),
   'control/allocator/ingress.ts': ['network.Ingress'],
   'store/tables/networks.ts': ['network.Attachable'],
-  'control/orchestrator/service-mode.ts': [
+  'control/model/service-mode.ts': [
     ...['Replicated.Replicas', 'Global', 'GlobalJob', 'ReplicatedJob'].map(
       (field) => `service.Mode.${field}`,
     ),
   ],
-  'control/orchestrator/update-settings.ts': ['UpdateConfig', 'RollbackConfig'].map(
+  'control/model/update-settings.ts': ['UpdateConfig', 'RollbackConfig'].map(
     (field) => `service.${field}`,
   ),
-  'control/scheduler/platforms.ts': [`${TASK}.Placement.Platforms`],
+  'control/model/platforms.ts': [`${TASK}.Placement.Platforms`],
   'control/scheduler/filters.ts': [
     `${TASK}.Placement.MaxReplicas`,
     `${TASK}.Placement.Constraints`,
@@ -74,7 +74,7 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
     'node.Availability',
   ],
   'control/scheduler/ranking.ts': [`${TASK}.Placement.Preferences[].Spread.SpreadDescriptor`],
-  'control/orchestrator/task-template.ts': [`${TASK}.ForceUpdate`],
+  'control/model/task-template.ts': [`${TASK}.ForceUpdate`],
   'control/allocator/networks.ts': [
     ...[`${TASK}.Networks[]`, 'service.Networks[]'].flatMap((field) => [
       `${field}.Target`,
@@ -132,8 +132,8 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
     ...['init', 'join', 'swarm.CAConfig.ForceRotate', 'swarm.EncryptionConfig'],
   ],
   'api/swarm/swarm-json.ts': ['swarm.Name', 'swarm.Labels'],
-  'control/orchestrator/task-reaper.ts': ['swarm.Orchestration'],
-  'control/node-planner.ts': ['swarm.Dispatcher'],
+  'control/services/task-reaper.ts': ['swarm.Orchestration'],
+  'control/planner/node-planner.ts': ['swarm.Dispatcher'],
   'control/commands/task-warnings.ts': ['swarm.TaskDefaults'],
   'cluster/raft-settings.ts': [
     ...['swarm.Raft.SnapshotInterval', 'swarm.Raft.LogEntriesForSlowFollowers'],

@@ -1,5 +1,5 @@
 /** The interfaces through which the API reads and controls this node's membership. */
-import type { FailureCounts } from '../control/observations.ts'
+import type { FailureCounts } from '../control/plan/observations.ts'
 import type { Requester } from '../identity/requester.ts'
 import type { ClusterSpec } from '../store/specs/cluster-spec.ts'
 import type { LabelledToken } from '../store/tables/labelled-tokens.ts'

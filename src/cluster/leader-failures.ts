@@ -3,7 +3,7 @@
  * counts these failures. Other managers ask it for the counts, in order to predict its choices.
  */
 import * as z from 'zod'
-import type { FailureCounts } from '../control/observations.ts'
+import type { FailureCounts } from '../control/plan/observations.ts'
 import { LeaderQuery, type QueryComponents } from './leader-query.ts'
 import type { MeshMethod } from '../base/mesh-method.ts'
 

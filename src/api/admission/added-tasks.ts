@@ -1,10 +1,7 @@
 /** Recognises the updates that start tasks although they leave the task template as it is. */
 import { isDeepStrictEqual } from 'node:util'
-import {
-  autoscalePolicyOf,
-  withEffectiveCount,
-} from '../../control/orchestrator/autoscaled-count.ts'
-import { isJob, jobSize, replicasOf } from '../../control/orchestrator/service-mode.ts'
+import { autoscalePolicyOf, withEffectiveCount } from '../../control/state/autoscaled-count.ts'
+import { isJob, jobSize, replicasOf } from '../../control/model/service-mode.ts'
 import { SCHEDULE_OFF, hasSchedule, jobSchedule } from '../../store/specs/job-schedule.ts'
 import { rebalancesAutomatically } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'

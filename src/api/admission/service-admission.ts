@@ -5,9 +5,9 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { resolveAttachments } from '../../control/allocator/networks.ts'
-import { rollbackSpec } from '../../control/orchestrator/autoscaled-count.ts'
-import { isJob } from '../../control/orchestrator/service-mode.ts'
-import { isSameTemplate } from '../../control/orchestrator/task-template.ts'
+import { rollbackSpec } from '../../control/state/autoscaled-count.ts'
+import { isJob } from '../../control/model/service-mode.ts'
+import { isSameTemplate } from '../../control/model/task-template.ts'
 import { tryParseReference } from '../../image/oci/reference.ts'
 import type { LookupOptions } from '../../image/interfaces.ts'
 import { enforce, isRefused, isSameViolation, warningsFor } from '../../policy/admission/outcome.ts'

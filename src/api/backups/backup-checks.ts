@@ -1,7 +1,7 @@
 /** Checks the settings of scheduled backups, so that a mistake is refused before the first run. */
 import { SwarmError, invalidArgument, isSwarmError } from '../../base/errors.ts'
 import { shellWord } from '../../base/wording.ts'
-import { driverOptions, localMounts } from '../../control/volumes/task-volumes.ts'
+import { driverOptions, localMounts } from '../../control/model/task-volumes.ts'
 import { NOT_UTF8 } from '../../formats/ambiguous-values.ts'
 import { decodeText, parseResticSettings } from '../../formats/restic-settings.ts'
 import type { ResticSettings } from '../../formats/restic-settings.ts'

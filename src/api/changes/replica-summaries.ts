@@ -3,7 +3,7 @@
  * affected, and `refresh` rebuilds those, so a burst of commits costs one rebuild.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { isGlobal } from '../../control/orchestrator/service-mode.ts'
+import { isGlobal } from '../../control/model/service-mode.ts'
 import type { Tables } from '../../store/tables.ts'
 import type { Change, StoreView } from '../../store/view.ts'
 import type { SwarmControl } from '../../cluster/interfaces.ts'

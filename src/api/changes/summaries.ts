@@ -2,8 +2,8 @@
  * Builds the summaries of nodes, services and tasks. The store does not check the type of every
  * field that a worker reports, so those fields are checked here before they reach a client.
  */
-import { isDirty } from '../../control/orchestrator/outdated-tasks.ts'
-import { isJob, serviceMode } from '../../control/orchestrator/service-mode.ts'
+import { isDirty } from '../../control/state/outdated-tasks.ts'
+import { isJob, serviceMode } from '../../control/model/service-mode.ts'
 import { AUTOSCALE_LABEL } from '../../store/specs/autoscale-policy.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'

@@ -2,7 +2,7 @@
 import * as z from 'zod'
 import type { Requester } from '../../identity/requester.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import { unfinishedUpdates } from '../../control/orchestrator/unfinished-updates.ts'
+import { unfinishedUpdates } from '../../control/state/unfinished-updates.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import { historyJson, imageInspectJson, imageJson, repositoryOf } from './image-json.ts'
 import { measureImages } from './image-usage.ts'

@@ -1,7 +1,7 @@
 /** Tells `skein deploy` whether a node could provide a service's bind mounts. */
 import { stat } from 'node:fs/promises'
 import { hasErrno } from '../../base/errors.ts'
-import { meetsConstraintExpressions } from '../../control/scheduler/constraints.ts'
+import { meetsConstraintExpressions } from '../../control/model/constraints.ts'
 import { json } from '../../http/reply.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../components.ts'

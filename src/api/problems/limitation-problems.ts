@@ -1,7 +1,7 @@
 /** Reports what nodes cannot do: limitations, failures, and loops that keep failing. */
 import { byName, nameList } from '../../base/wording.ts'
 import { affectsAny, serviceNeeds, type ServiceNeeds } from '../../control/commands/limitations.ts'
-import { isUnassigned, shouldRun } from '../../control/task-state.ts'
+import { isUnassigned, shouldRun } from '../../control/model/task-state.ts'
 import { limitationsOf, type Limitation } from '../../store/tables/node-limitations.ts'
 import { failingLoopsOf, type FailingLoop, type Node } from '../../store/tables/nodes.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'

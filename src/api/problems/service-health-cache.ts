@@ -3,7 +3,7 @@
  * checks do not scan all tasks. The cache has no timer, and lives as long as its store.
  */
 import type { Clock } from '../../base/clock.ts'
-import { isGlobal } from '../../control/orchestrator/service-mode.ts'
+import { isGlobal } from '../../control/model/service-mode.ts'
 import { plainVolumeNames } from '../../control/volumes/partners.ts'
 import { imageStatusOf } from '../../store/image-holders.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -17,8 +17,8 @@ import { updateHealth } from './update-problems.ts'
 import { shownTasks, wantsStandby, type TaskFilter } from '../../store/specs/standby.ts'
 import { isReportedHeld } from './held-problems.ts'
 import { isPerSite } from '../../store/specs/site-replicas.ts'
-import { siteCensus } from '../../control/sites/site-counts.ts'
-import { isPending } from '../../control/task-state.ts'
+import { siteCensus } from '../../control/state/site-counts.ts'
+import { isPending } from '../../control/model/task-state.ts'
 import { jobDependencies } from '../../store/specs/job-dependencies.ts'
 
 /** The tables that decide which tasks are desired, or have left data behind. */

@@ -1,8 +1,8 @@
 /** Words the problem of a site that is offline, and that of losing all the sites at once. */
 import { createHash } from 'node:crypto'
 import { byName, nameList, pluralise, shellWord } from '../../base/wording.ts'
-import { lostAt, type Outage } from '../../control/site-outages.ts'
-import { shouldRun } from '../../control/task-state.ts'
+import { lostAt, type Outage } from '../../control/model/site-outages.ts'
+import { shouldRun } from '../../control/model/task-state.ts'
 import { SITE_LABEL } from '../../store/specs/node-labels.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'

@@ -3,7 +3,7 @@
  * problem that includes them. A check takes part by setting `dependsOn` on its problems.
  */
 import { byName } from '../../base/wording.ts'
-import { findOutage, isSilent, type Outage } from '../../control/site-outages.ts'
+import { findOutage, isSilent, type Outage } from '../../control/model/site-outages.ts'
 import { meteredHeartbeatMs } from '../../mesh/links/heartbeat-intervals.ts'
 import { isMetered, siteOf } from '../../store/specs/node-labels.ts'
 import type { Node } from '../../store/tables/nodes.ts'

@@ -3,11 +3,11 @@
  * leave such a site out, so they do not show that its replicas are missing.
  */
 import { countsAsRunning } from '../../control/commands/commands.ts'
-import { isJob } from '../../control/orchestrator/service-mode.ts'
-import { isUsable } from '../../control/orchestrator/slots.ts'
-import { siteCensus } from '../../control/sites/site-counts.ts'
-import { nodesAt } from '../../control/sites/site-slots.ts'
-import { shouldRun } from '../../control/task-state.ts'
+import { isJob } from '../../control/model/service-mode.ts'
+import { isUsable } from '../../control/state/slots.ts'
+import { siteCensus } from '../../control/state/site-counts.ts'
+import { nodesAt } from '../../control/model/site-slots.ts'
+import { shouldRun } from '../../control/model/task-state.ts'
 import { allowsNode } from '../../control/volumes/partners.ts'
 import { shownTasks } from '../../store/specs/standby.ts'
 import type { Service } from '../../store/tables/services.ts'

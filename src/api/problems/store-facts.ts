@@ -1,7 +1,7 @@
 /** Builds facts from the store. This is far cheaper than building the API's JSON. */
 import { serviceCounts } from '../../control/commands/commands.ts'
-import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
-import { siteCensus } from '../../control/sites/site-counts.ts'
+import { isJob, iterationOf } from '../../control/model/service-mode.ts'
+import { siteCensus } from '../../control/state/site-counts.ts'
 import { moveNotice } from '../../control/volumes/volume-notices.ts'
 import { isStillManager, type Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'

@@ -1,13 +1,9 @@
 /** Reports the nodes that have not received a service's update. */
-import { isCanaryNode } from '../../control/orchestrator/canaries.ts'
-import {
-  nodesOfTasks,
-  outstandingNodes,
-  outstandingText,
-} from '../../control/orchestrator/late-slots.ts'
-import { isDirty } from '../../control/orchestrator/outdated-tasks.ts'
-import { isJob } from '../../control/orchestrator/service-mode.ts'
-import { dependencyWaits } from '../../control/sites/site-dependencies.ts'
+import { isCanaryNode } from '../../control/model/canaries.ts'
+import { nodesOfTasks, outstandingNodes, outstandingText } from '../../control/state/late-slots.ts'
+import { isDirty } from '../../control/state/outdated-tasks.ts'
+import { isJob } from '../../control/model/service-mode.ts'
+import { dependencyWaits } from '../../control/state/site-dependencies.ts'
 import { CANARY_LABEL } from '../../store/specs/canary-labels.ts'
 import { shownTasks } from '../../store/specs/standby.ts'
 import { acceptsNewTasks, type Node } from '../../store/tables/nodes.ts'

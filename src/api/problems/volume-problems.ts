@@ -1,5 +1,5 @@
 /** Finds a service's missing or conflicting data, and copies and moves that make no progress. */
-import { isGlobal } from '../../control/orchestrator/service-mode.ts'
+import { isGlobal } from '../../control/model/service-mode.ts'
 import {
   divergedTrouble,
   missingTrouble,
@@ -7,9 +7,9 @@ import {
 } from '../../control/volumes/data-conflicts.ts'
 import { globalLosses, globalWaits } from '../../control/volumes/global-volumes.ts'
 import { isMovable } from '../../control/volumes/move-steps.ts'
-import { siteOfSlot } from '../../control/sites/site-slots.ts'
+import { siteOfSlot } from '../../control/model/site-slots.ts'
 import { allowsNode } from '../../control/volumes/partners.ts'
-import { persistentMounts } from '../../control/volumes/task-volumes.ts'
+import { persistentMounts } from '../../control/model/task-volumes.ts'
 import { copyTrouble, idleNotice, moveTrouble } from '../../control/volumes/volume-status.ts'
 import type { VolumeTrouble } from '../../control/volumes/volume-status.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -17,7 +17,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Problem } from './problem.ts'
-import { offSiteTrouble } from '../../control/sites/off-site-data.ts'
+import { offSiteTrouble } from '../../control/volumes/off-site-data.ts'
 import type { TracedProblem } from './traced-problems.ts'
 
 type TracedTrouble = VolumeTrouble & Pick<TracedProblem, 'dependsOn'>

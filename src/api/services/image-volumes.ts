@@ -5,9 +5,9 @@
  */
 import { hash } from 'node:crypto'
 import { posix } from 'node:path'
-import { isJob } from '../../control/orchestrator/service-mode.ts'
+import { isJob } from '../../control/model/service-mode.ts'
 import { hasOneSlot } from '../../control/volumes/partners.ts'
-import { isCopyable } from '../../control/volumes/task-volumes.ts'
+import { isCopyable } from '../../control/model/task-volumes.ts'
 import { impliedDataLabel } from '../../store/specs/data-policy.ts'
 import { deadline } from '../../base/deadline.ts'
 import { flag, type ApiRequest } from '../../http/request.ts'

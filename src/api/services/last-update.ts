@@ -1,5 +1,5 @@
 /** `GET /skein/services/{id}/last-update`, a Skein extension: what a rollback would undo. */
-import { rollbackSpec } from '../../control/orchestrator/autoscaled-count.ts'
+import { rollbackSpec } from '../../control/state/autoscaled-count.ts'
 import { requireManager, type ManagerComponents } from '../access/manager.ts'
 import { serviceSpecChanges, type FieldChange } from '../dry-run/spec-changes.ts'
 import { json } from '../../http/reply.ts'

@@ -6,8 +6,8 @@ import type { KnownCounts } from '../nodes/lost-contact.ts'
 import { unservedNodes } from '../../control/commands/port-addresses.ts'
 import { customIngress } from '../../control/allocator/ingress.ts'
 import { holdAdvice, holdReason } from '../../control/volumes/restored-volumes.ts'
-import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
-import { withTemplateDefaults } from '../../control/orchestrator/task-template.ts'
+import { isJob, iterationOf } from '../../control/model/service-mode.ts'
+import { withTemplateDefaults } from '../../control/model/task-template.ts'
 import { toIpv6Address, deriveIpv6Prefix, isIpv6Network } from '../../store/ipv6.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { AllocatedPort, Service } from '../../store/tables/services.ts'
@@ -22,14 +22,14 @@ import { rebalanceJson, type RebalanceJson } from './rebalance-json.ts'
 import { scheduleJson, type ScheduleJson } from './schedule-json.ts'
 import { specJson } from './service-spec-json.ts'
 import type { ObjectJson } from '../object-json.ts'
-import { outstandingNodes, outstandingText } from '../../control/orchestrator/late-slots.ts'
+import { outstandingNodes, outstandingText } from '../../control/state/late-slots.ts'
 import { canaryJson, type CanaryJson } from './canary-json.ts'
 import {
   censusNote,
   siteCensus,
   withCount,
   type SiteCensus,
-} from '../../control/sites/site-counts.ts'
+} from '../../control/state/site-counts.ts'
 
 export interface PortJson {
   readonly Protocol: string

@@ -4,7 +4,7 @@
  * change. Source: `npm run compare`, 258; moby `daemon/cluster/convert/service.go`.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { jobSize } from '../../control/orchestrator/service-mode.ts'
+import { jobSize } from '../../control/model/service-mode.ts'
 import { isRecord } from '../../store/plain-value.ts'
 import type { ServiceSpec, TaskSpec, UpdateConfig } from '../../store/specs/spec.ts'
 

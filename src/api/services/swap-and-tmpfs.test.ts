@@ -1,6 +1,6 @@
 import test from 'ava'
 import { createService } from '../../control/commands/commands.ts'
-import { isSameTemplate } from '../../control/orchestrator/task-template.ts'
+import { isSameTemplate } from '../../control/model/task-template.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { decodeServiceSpec } from './service-schema.ts'

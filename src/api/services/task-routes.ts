@@ -1,6 +1,6 @@
 /** The `/tasks*` routes. The docker CLI's progress display uses the `_up-to-date` filter. */
-import { isDirty } from '../../control/orchestrator/outdated-tasks.ts'
-import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
+import { isDirty } from '../../control/state/outdated-tasks.ts'
+import { isJob, iterationOf } from '../../control/model/service-mode.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'

@@ -3,13 +3,13 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Service } from '../../store/tables/services.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
+import { isJob, iterationOf } from '../../control/model/service-mode.ts'
 import { specJson } from './service-spec-json.ts'
 import { hasSchedule } from '../../store/specs/job-schedule.ts'
 import { withNetworkIds } from '../../control/allocator/networks.ts'
 import { serviceSpecChanges } from '../dry-run/spec-changes.ts'
-import { withEffectiveCount } from '../../control/orchestrator/autoscaled-count.ts'
-import { totalCount } from '../../control/sites/site-counts.ts'
+import { withEffectiveCount } from '../../control/state/autoscaled-count.ts'
+import { totalCount } from '../../control/state/site-counts.ts'
 
 /** Whether an update would change nothing. It would still resume or clear an update that failed. */
 export function isUnchangedService(store: StoreView, service: Service, next: ServiceSpec): boolean {

@@ -3,7 +3,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { assertSpecSize } from '../../control/commands/entry-size.ts'
+import { assertSpecSize } from '../../control/model/entry-size.ts'
 import { assertValidPools } from '../../control/allocator/network-range.ts'
 import { features, requiredFormat } from '../../store/features.ts'
 import { changesBackups } from '../../store/specs/backup-labels.ts'

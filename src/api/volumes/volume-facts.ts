@@ -1,13 +1,13 @@
 /** Collects what the store knows about the volumes of all nodes. */
 import { unmergedVolumes } from '../../control/volumes/claims.ts'
-import { hasStarted, localMounts, volumeNames } from '../../control/volumes/task-volumes.ts'
+import { hasStarted, localMounts, volumeNames } from '../../control/model/task-volumes.ts'
 import { nameBeforeKept } from '../../store/specs/local-volume.ts'
 import type { SlotVolumes, VolumeLocation } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { shownTasks } from '../../store/specs/standby.ts'
-import { siteOfSlot, slotsAt } from '../../control/sites/site-slots.ts'
+import { siteOfSlot, slotsAt } from '../../control/model/site-slots.ts'
 
 /** How strongly a volume is tied to a service. The volumes with the lowest rank are live. */
 export const RANKS = {

@@ -6,7 +6,7 @@ import {
   describeUpdate,
   volumesNeededByUpdates,
   type UnfinishedUpdate,
-} from '../../control/orchestrator/unfinished-updates.ts'
+} from '../../control/state/unfinished-updates.ts'
 import { neededByServices } from '../../control/volumes/needed-volumes.ts'
 import { onAnyNode } from './any-node.ts'
 import { isStoredLocally, volumeJson } from './volume-json.ts'

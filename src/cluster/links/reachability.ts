@@ -1,6 +1,6 @@
 /** Tells the leader's node monitor whether each member is participating, and if not, why. */
 import type { Clock } from '../../base/clock.ts'
-import type { Reachability } from '../../control/node-planner.ts'
+import type { Reachability } from '../../control/planner/node-planner.ts'
 import type { Mesh } from '../../mesh/interfaces.ts'
 import type { HistoryWatch } from './history-watch.ts'
 import type { MemberFormats } from '../upgrade/member-formats.ts'

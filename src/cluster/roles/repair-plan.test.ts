@@ -2,7 +2,7 @@
 import test from 'ava'
 import { silentLogger } from '../../base/log.ts'
 import { roleDependents } from '../../control/commands/role-dependents.ts'
-import { isStandby, shouldRun } from '../../control/task-state.ts'
+import { isStandby, shouldRun } from '../../control/model/task-state.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
 import { volume, withMounts, withTemplate } from '../../control/testing/specs.ts'
 import { defined } from '../../base/assert.ts'

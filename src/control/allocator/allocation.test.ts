@@ -4,8 +4,8 @@ import { formatIpv4, parseIpv4, parseIpv4Range, formatCidr } from '../../base/ip
 import type { Ipv4Range } from '../../base/ipv4.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { nodeDraft, taskDraft } from '../../store/testing/fixtures.ts'
-import { NodeUsage } from '../scheduler/node-usage.ts'
-import { freeSubnets, nextAddress } from './subnets.ts'
+import { NodeUsage } from '../plan/node-usage.ts'
+import { freeSubnets, nextAddress } from '../model/subnets.ts'
 
 const META = { version: 1, createdVersion: 1, createdAt: '', updatedAt: '' }
 

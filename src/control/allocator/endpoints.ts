@@ -6,8 +6,8 @@
 import type { NetworkAttachment, VirtualAddress } from '../../store/tables/networks.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { resolveAttachments, freeAddressOn, isOverlay } from './networks.ts'
-import { sizeProblem, estimateBytes } from '../commands/entry-size.ts'
-import type { Plan } from '../plan.ts'
+import { sizeProblem, estimateBytes } from '../model/entry-size.ts'
+import type { Plan } from '../plan/plan.ts'
 import { allocatePorts } from './published-ports.ts'
 
 /** Whether the endpoint was allocated for the current spec. */

@@ -14,7 +14,7 @@ import { removeDefaultIngress } from './ingress.ts'
 import { createNetwork, removeNetwork, unusedNetworks } from '../commands/network-commands.ts'
 import { networkWarnings } from '../commands/network-warnings.ts'
 import { activeNetworks } from './networks.ts'
-import { Planner } from '../planner.ts'
+import { Planner } from '../planner/planner.ts'
 import { ManualClock } from '../testing/manual-clock.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 

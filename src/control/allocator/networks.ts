@@ -11,8 +11,8 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Network, NetworkAttachment } from '../../store/tables/networks.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { Plan } from '../plan.ts'
-import { freeSubnets } from './subnets.ts'
+import type { Plan } from '../plan/plan.ts'
+import { freeSubnets } from '../model/subnets.ts'
 
 export const NETWORK_DRIVERS = ['overlay', 'bridge', 'macvlan', 'ipvlan'] as const
 

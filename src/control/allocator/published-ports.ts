@@ -17,7 +17,7 @@ import { portKey, type AllocatedPort, type Service } from '../../store/tables/se
 import type { PortConfig, ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 import { NO_INGRESS_TEXT, hasDefaultIngress, needsIngress, customIngress } from './ingress.ts'
-import type { Plan } from '../plan.ts'
+import type { Plan } from '../plan/plan.ts'
 
 /** Range of ports that the allocator chooses from. */
 const DYNAMIC_PORT_FIRST = 30_000

@@ -6,13 +6,9 @@ import type { AutoscaleTarget, ScaledResource } from '../../store/specs/autoscal
 import { PARTITION_LABEL, partitionContract } from '../../store/specs/partition-contract.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
-import {
-  autoscalePolicyOf,
-  isAutoscaled,
-  withEffectiveCount,
-} from '../orchestrator/autoscaled-count.ts'
-import { replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
-import { formatVolumes, localMounts } from '../volumes/task-volumes.ts'
+import { autoscalePolicyOf, isAutoscaled, withEffectiveCount } from '../state/autoscaled-count.ts'
+import { replicasOf, serviceMode } from '../model/service-mode.ts'
+import { formatVolumes, localMounts } from '../model/task-volumes.ts'
 
 /** A load that is within this fraction of its target causes no scaling. */
 export const TOLERANCE = 0.1

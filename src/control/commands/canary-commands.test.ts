@@ -5,7 +5,7 @@ import { isSwarmError } from '../../base/errors.ts'
 import { TEST_SEED } from '../../base/testing/seed.ts'
 import { withReplicas } from '../../store/specs/replicas.ts'
 import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
-import { replicasOf } from '../orchestrator/service-mode.ts'
+import { replicasOf } from '../model/service-mode.ts'
 import { CanaryFixture, NORTH_FIRST } from '../testing/canary-fixture.ts'
 import { withImage, withTemplate } from '../testing/specs.ts'
 

@@ -23,7 +23,7 @@ import {
   updateNode,
   updateService,
 } from './commands.ts'
-import { meetsConstraintExpressions, parseConstraints } from '../scheduler/constraints.ts'
+import { meetsConstraintExpressions, parseConstraints } from '../model/constraints.ts'
 import { createNetwork } from './network-commands.ts'
 import { taskWarnings } from './task-warnings.ts'
 

@@ -17,8 +17,8 @@ import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isJob, iterationOf, serviceMode } from '../orchestrator/service-mode.ts'
-import { shouldRun } from '../task-state.ts'
+import { isJob, iterationOf, serviceMode } from '../model/service-mode.ts'
+import { shouldRun } from '../model/task-state.ts'
 import { holdAdvice, holdReason } from '../volumes/restored-volumes.ts'
 
 export type JobState = Pick<Service, 'jobStatus' | 'scheduleStatus'>

@@ -9,7 +9,7 @@ import { pack } from '../../store/message-pack.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { nodeDraft, serviceSpec, taskDraft } from '../../store/testing/fixtures.ts'
-import { toDraft, estimateBytes } from './entry-size.ts'
+import { toDraft, estimateBytes } from '../model/entry-size.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { slots, withTemplate } from '../testing/specs.ts'
 

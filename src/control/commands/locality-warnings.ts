@@ -5,9 +5,9 @@ import { SITE_LABEL, siteOf } from '../../store/specs/node-labels.ts'
 import { PER_SITE_LABEL, isPerSite } from '../../store/specs/site-replicas.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isJob } from '../orchestrator/service-mode.ts'
-import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
-import { persistentMounts } from '../volumes/task-volumes.ts'
+import { isJob } from '../model/service-mode.ts'
+import { meetsConstraintExpressions } from '../model/constraints.ts'
+import { persistentMounts } from '../model/task-volumes.ts'
 
 const NAMES_MAX = 5
 

@@ -11,9 +11,9 @@ import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isLost } from '../orchestrator/slots.ts'
-import { shouldRun } from '../task-state.ts'
-import { hasStarted, persistentMounts, driverOptions } from '../volumes/task-volumes.ts'
+import { isLost } from '../state/slots.ts'
+import { shouldRun } from '../model/task-state.ts'
+import { hasStarted, persistentMounts, driverOptions } from '../model/task-volumes.ts'
 import { isComposeMount } from '../../store/specs/compose-mounts.ts'
 
 /**

@@ -19,10 +19,10 @@ import {
   assignsTaskAddresses,
   isPredefined,
 } from '../allocator/networks.ts'
-import { hasStopped, isStopping } from '../orchestrator/slots.ts'
-import { unfinishedUpdates, describeUpdate } from '../orchestrator/unfinished-updates.ts'
-import { shouldRun } from '../task-state.ts'
-import { assertSpecSize } from './entry-size.ts'
+import { hasStopped, isStopping } from '../state/slots.ts'
+import { unfinishedUpdates, describeUpdate } from '../state/unfinished-updates.ts'
+import { shouldRun } from '../model/task-state.ts'
+import { assertSpecSize } from '../model/entry-size.ts'
 
 /**
  * Creates a network.

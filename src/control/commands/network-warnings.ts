@@ -7,7 +7,7 @@ import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { isEncrypted, type Network } from '../../store/tables/networks.ts'
 import { limitationsOf } from '../../store/tables/node-limitations.ts'
 import type { StoreView } from '../../store/view.ts'
-import { maybeParseConstraints, meetsConstraints } from '../scheduler/constraints.ts'
+import { maybeParseConstraints, meetsConstraints } from '../model/constraints.ts'
 import { resolveAttachments, findNetwork, isOverlay } from '../allocator/networks.ts'
 
 /** Maximum number of nodes named in a warning. The rest are only counted. */

@@ -19,7 +19,7 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { AllocatedPort } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import { resolveAttachments } from '../allocator/networks.ts'
-import { maybeParseConstraints, meetsConstraints } from '../scheduler/constraints.ts'
+import { maybeParseConstraints, meetsConstraints } from '../model/constraints.ts'
 
 /** Maximum number of nodes named in a warning. The rest are only counted. */
 const NAMES_MAX = 5

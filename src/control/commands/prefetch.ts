@@ -10,8 +10,8 @@ import { imageCopyId, imageKey, type ImageCopy } from '../../store/tables/image-
 import type { Node } from '../../store/tables/nodes.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { meetsConstraints, parseConstraints } from '../scheduler/constraints.ts'
-import { meetsPlatforms } from '../scheduler/platforms.ts'
+import { meetsConstraints, parseConstraints } from '../model/constraints.ts'
+import { meetsPlatforms } from '../model/platforms.ts'
 
 /** How long an unused prefetched image is kept: one week, to allow time to prepare an update. */
 export const PREFETCH_RETENTION_MS = 7 * 24 * 60 * 60 * 1000

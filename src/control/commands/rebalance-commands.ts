@@ -3,7 +3,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { REBALANCE_LABEL, rebalancesAutomatically } from '../../store/specs/service-labels.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Action, Draft } from '../../store/transactions/transaction.ts'
-import { ineligibleReason } from '../rebalancing/eligibility.ts'
+import { ineligibleReason } from '../services/rebalance-eligibility.ts'
 import { holdAdvice, holdReason } from '../volumes/restored-volumes.ts'
 
 /**

@@ -9,12 +9,12 @@ import { wantsStandby } from '../../store/specs/standby.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
-import { specsInUse } from '../orchestrator/canaries.ts'
-import { serviceMode } from '../orchestrator/service-mode.ts'
-import { expressionMatcher, type NodeMatcher } from '../scheduler/constraints.ts'
+import { specsInUse } from '../model/canaries.ts'
+import { serviceMode } from '../model/service-mode.ts'
+import { expressionMatcher, type NodeMatcher } from '../model/constraints.ts'
 import { buildRequirements, fitsOn, type TaskRequirements } from '../scheduler/filters.ts'
-import { NodeUsage } from '../scheduler/node-usage.ts'
-import { isUnassigned, shouldRun } from '../task-state.ts'
+import { NodeUsage } from '../plan/node-usage.ts'
+import { isUnassigned, shouldRun } from '../model/task-state.ts'
 
 type Role = Node['spec']['Role']
 

@@ -11,15 +11,11 @@ import { withFileIds } from '../../store/specs/file-references.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isDirty } from '../orchestrator/outdated-tasks.ts'
-import { replicasOf } from '../orchestrator/service-mode.ts'
-import { isSameTemplate } from '../orchestrator/task-template.ts'
-import {
-  describeUpdate,
-  isRollingBack,
-  unfinishedUpdate,
-} from '../orchestrator/unfinished-updates.ts'
-import { shouldRun } from '../task-state.ts'
+import { isDirty } from '../state/outdated-tasks.ts'
+import { replicasOf } from '../model/service-mode.ts'
+import { isSameTemplate } from '../model/task-template.ts'
+import { describeUpdate, isRollingBack, unfinishedUpdate } from '../state/unfinished-updates.ts'
+import { shouldRun } from '../model/task-state.ts'
 import { shownTasks } from '../../store/specs/standby.ts'
 import { isPerSite } from '../../store/specs/site-replicas.ts'
 

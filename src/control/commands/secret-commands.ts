@@ -14,8 +14,8 @@ import { FILE_NAME_CHARACTERS_MAX, type FileRotation } from '../../store/tables/
 import { CONTENT, type Secret } from '../../store/tables/secrets.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { assertSpecSize } from './entry-size.ts'
-import { unfinishedUpdates, describeUpdate } from '../orchestrator/unfinished-updates.ts'
+import { assertSpecSize } from '../model/entry-size.ts'
+import { unfinishedUpdates, describeUpdate } from '../state/unfinished-updates.ts'
 
 export type FileTable = 'secrets' | 'configs'
 

@@ -10,7 +10,7 @@ import { serviceSpec, taskDraft } from '../../store/testing/fixtures.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { volume, withTemplate } from '../testing/specs.ts'
 import { Fixture } from '../testing/volume-fixture.ts'
-import { isCopyable, volumeNames } from '../volumes/task-volumes.ts'
+import { isCopyable, volumeNames } from '../model/task-volumes.ts'
 import { assertValidTemplates, nodeLabelWarnings } from './service-templates.ts'
 
 const REGION = '{{.Node.Labels.region}}'

@@ -24,9 +24,9 @@ import { noDataKeyError } from '../../store/tables/manager-keys.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
-import { replicasOf } from '../orchestrator/service-mode.ts'
-import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
-import { shouldRun } from '../task-state.ts'
+import { replicasOf } from '../model/service-mode.ts'
+import { meetsConstraintExpressions } from '../model/constraints.ts'
+import { shouldRun } from '../model/task-state.ts'
 import { contentOf } from './secret-commands.ts'
 
 /** Limits the tasks and the nodes that are tried, because each expansion blocks the daemon. */

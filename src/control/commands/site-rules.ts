@@ -8,11 +8,11 @@ import { PER_SITE_LABEL, isPerSite, replicasPerSite } from '../../store/specs/si
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isGlobal, serviceMode } from '../orchestrator/service-mode.ts'
-import { countOf, totalCount, censusNote } from '../sites/site-counts.ts'
-import { sitesOf, siteState } from '../sites/site-state.ts'
-import { isUnassigned, shouldRun } from '../task-state.ts'
-import { localMounts } from '../volumes/task-volumes.ts'
+import { isGlobal, serviceMode } from '../model/service-mode.ts'
+import { countOf, totalCount, censusNote } from '../state/site-counts.ts'
+import { sitesOf, siteState } from '../state/site-state.ts'
+import { isUnassigned, shouldRun } from '../model/task-state.ts'
+import { localMounts } from '../model/task-volumes.ts'
 
 /** @throws INVALID_ARGUMENT if the service has the label, and cannot have it */
 export function assertValidSites(store: StoreView, spec: ServiceSpec, current?: ServiceSpec): void {

@@ -8,7 +8,7 @@ import { WINDOW_ATTEMPTS_MAX, initialRestarts } from '../../store/specs/restart-
 import { labelWarnings } from '../../store/specs/service-labels.ts'
 import { DISABLED_MODES } from '../../store/specs/security-modes.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
-import { rebalanceWarnings } from '../rebalancing/eligibility.ts'
+import { rebalanceWarnings } from '../services/rebalance-eligibility.ts'
 import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
 
 /** Docker's log drivers that `service logs` can read, plus `none`. */

@@ -5,7 +5,7 @@ import { CANDIDATE, MANAGER_LABEL, nodeLabelProblem } from '../../store/specs/no
 import type { LabelledToken, LabelledTokenSpec } from '../../store/tables/labelled-tokens.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { assertSpecSize } from './entry-size.ts'
+import { assertSpecSize } from '../model/entry-size.ts'
 
 /** @throws INVALID_ARGUMENT */
 export function createLabelledToken(

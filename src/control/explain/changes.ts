@@ -6,7 +6,7 @@ import { VOLUMES_LABEL } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import { WASM_RUNTIME } from '../../store/specs/wasm-tasks.ts'
 import type { Node } from '../../store/tables/nodes.ts'
-import { NodeUsage, hostPortKeys } from '../scheduler/node-usage.ts'
+import { NodeUsage, hostPortKeys } from '../plan/node-usage.ts'
 import { withNode, withoutTasks, type NodeLoad } from './node-load.ts'
 import type { Resource } from './resources.ts'
 

@@ -9,16 +9,16 @@ import { nodeRuntimes, runtimeFor, runtimeNameFor } from '../../store/tables/nod
 import { nameList, pluralise } from '../../base/wording.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { shouldRun } from '../task-state.ts'
+import { shouldRun } from '../model/task-state.ts'
 import {
   intendedLabelKey,
   maybeParseConstraints,
   meetsConstraints,
   propertyReader,
   type Constraint,
-} from '../scheduler/constraints.ts'
+} from '../model/constraints.ts'
 import { rejectingFilters, type TaskRequirements } from '../scheduler/filters.ts'
-import { hostPortKeys } from '../scheduler/node-usage.ts'
+import { hostPortKeys } from '../plan/node-usage.ts'
 import { portText, type Change } from './changes.ts'
 import { slotName, type NodeLoad } from './node-load.ts'
 import { reservationsOf, totalHeld, type Resource } from './resources.ts'

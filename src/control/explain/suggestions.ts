@@ -8,7 +8,7 @@ import { dataPolicy } from '../../store/specs/data-policy.ts'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { at } from '../../base/assert.ts'
 import { buildRequirements } from '../scheduler/filters.ts'
-import { isDirty } from '../orchestrator/outdated-tasks.ts'
+import { isDirty } from '../state/outdated-tasks.ts'
 import { policyOf } from '../volumes/volume-policy.ts'
 import {
   changeText,
@@ -27,7 +27,7 @@ const SUGGESTIONS_MAX = 5
 /** Limits on the search. The candidates that take the most effort are dropped. */
 const COMBINATIONS_PER_NODE_MAX = 8
 const CANDIDATES_MAX = 24
-/** Other work gets a turn after this many nodes, which take a few milliseconds. */
+/** Other work gets to run after this many nodes, which take a few milliseconds. */
 const NODES_PER_TURN = 100
 
 /** Changes that must be made together. */
@@ -51,7 +51,7 @@ export async function suggest(situation: Situation, placesMax: number): Promise<
   const unchanged = countPlaced(situation, [])
   if (unchanged >= Math.min(waiting, placesMax)) return []
   const trial: Trial = async (candidate) => {
-    // A trial may read every node, so other work gets a turn between trials.
+    // A trial may read every node, so other work gets to run between trials.
     await nextTurn()
     const changes = changesOf(candidate)
     const scope = unchanged === 0 ? narrow(situation, changes) : situation

@@ -5,8 +5,8 @@
 import { at } from '../../base/assert.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { shouldRun } from '../task-state.ts'
-import type { Plan } from '../plan.ts'
+import { shouldRun } from '../model/task-state.ts'
+import type { Plan } from '../plan/plan.ts'
 import {
   LOAD_FILTERS,
   STATIC_FILTERS,
@@ -14,8 +14,8 @@ import {
   passes,
   type TaskRequirements,
 } from '../scheduler/filters.ts'
-import { NodeUsage } from '../scheduler/node-usage.ts'
-import { nodesOfOtherReplicas } from '../volumes/other-replicas.ts'
+import { NodeUsage } from '../plan/node-usage.ts'
+import { nodesOfOtherReplicas } from '../scheduler/other-replicas.ts'
 import { hasLocalData } from '../volumes/volume-records.ts'
 import { changedLoad, changedSpec, isNodeChange, isServiceChange, type Change } from './changes.ts'
 import { asSeenBy, type Demand } from './demands.ts'

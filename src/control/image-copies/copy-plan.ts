@@ -21,9 +21,9 @@ import type { Node } from '../../store/tables/nodes.ts'
 import { compareTaskStates } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
-import { meetsPlatforms } from '../scheduler/platforms.ts'
-import { isCanaryNode, isOnTrial, unpromotedSpec } from '../orchestrator/canaries.ts'
+import { meetsConstraintExpressions } from '../model/constraints.ts'
+import { meetsPlatforms } from '../model/platforms.ts'
+import { isCanaryNode, isOnTrial, unpromotedSpec } from '../model/canaries.ts'
 
 export const MANAGERS_MIN = 2
 export const COPIES_MIN = 3

@@ -11,8 +11,14 @@ import type { TaskContract } from '../../store/specs/partition-contract.ts'
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import { isTerminal, slotKey, type Task } from '../../store/tables/tasks.ts'
 import type { Commit, StoreView } from '../../store/view.ts'
-import { withTemplateDefaults } from '../orchestrator/task-template.ts'
-import { isUnassigned, shouldRun, isSingle, mayBeRunning, type SingleTask } from '../task-state.ts'
+import { withTemplateDefaults } from '../model/task-template.ts'
+import {
+  isUnassigned,
+  shouldRun,
+  isSingle,
+  mayBeRunning,
+  type SingleTask,
+} from '../model/task-state.ts'
 
 /** The leader waits longer than a lease lasts, in case its clock is faster than the holder's. */
 const DRIFT_FRACTION = 0.02

@@ -3,8 +3,8 @@ import { pluralise } from '../../base/wording.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isCanaryNode, isOnTrial } from '../orchestrator/canaries.ts'
-import type { NodeUsage } from './node-usage.ts'
+import { isCanaryNode, isOnTrial } from '../model/canaries.ts'
+import type { NodeUsage } from '../plan/node-usage.ts'
 
 export interface CanaryRequirement {
   /** The task's service, if the task is on trial. */

@@ -10,9 +10,9 @@ import {
 import { runtimeFor } from '../../store/tables/node-runtimes.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { Observations } from '../observations.ts'
-import type { Plan } from '../plan.ts'
-import type { NodeUsage } from './node-usage.ts'
+import type { Observations } from '../plan/observations.ts'
+import type { Plan } from '../plan/plan.ts'
+import type { NodeUsage } from '../plan/node-usage.ts'
 
 /** Time for nodes to report a device that a new task asks for. */
 const REPORT_WAIT_MS = 1_000

@@ -5,12 +5,12 @@
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { withTaskAddresses } from '../allocator/networks.ts'
-import type { Plan } from '../plan.ts'
-import { findHome } from '../volumes/volume-placement.ts'
+import type { Plan } from '../plan/plan.ts'
+import { findHome } from './volume-placement.ts'
 import { LOAD_FILTERS, buildRequirements, fitsOn, passes } from './filters.ts'
 import type { TaskRequirements } from './filters.ts'
-import { measureNode } from './measure-node.ts'
-import type { NodeUsage } from './node-usage.ts'
+import { measureNode } from '../plan/measure-node.ts'
+import type { NodeUsage } from '../plan/node-usage.ts'
 import { usagesFor } from './site-filters.ts'
 
 /** Checks the tasks of one service against one state of the plan. */

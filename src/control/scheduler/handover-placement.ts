@@ -5,11 +5,11 @@
 import { isDeepStrictEqual } from 'node:util'
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import { holdsResources, type Task } from '../../store/tables/tasks.ts'
-import { slotKeyOf } from '../indexes/slot-index.ts'
-import type { Plan } from '../plan.ts'
-import { isUnassigned, shouldRun, withoutStandbys } from '../task-state.ts'
+import { slotKeyOf } from '../model/slot-index.ts'
+import type { Plan } from '../plan/plan.ts'
+import { isUnassigned, shouldRun, withoutStandbys } from '../model/task-state.ts'
 import { fitsOn, type TaskRequirements } from './filters.ts'
-import { NodeUsage } from './node-usage.ts'
+import { NodeUsage } from '../plan/node-usage.ts'
 import type { Ranking } from './ranking.ts'
 
 /** Returns the tasks that will have ended by the time the pending `task` starts. */

@@ -1,6 +1,6 @@
 /** Keeps a task off the nodes that cannot enforce its network rules. */
 import { pluralise } from '../../base/wording.ts'
-import type { NodeUsage } from './node-usage.ts'
+import type { NodeUsage } from '../plan/node-usage.ts'
 
 interface Requirements {
   readonly networkRule: string | undefined

@@ -3,8 +3,8 @@
  * to fit, they cost nothing until something happens that could help them.
  */
 import type { Task } from '../../store/tables/tasks.ts'
-import type { Allocations } from '../indexes/allocations.ts'
-import { isPending, isReleased } from '../task-state.ts'
+import type { Allocations } from '../plan/allocations.ts'
+import { isPending, isReleased } from '../model/task-state.ts'
 import { fitsOn, type TaskRequirements } from './filters.ts'
 
 /**
@@ -26,28 +26,28 @@ export interface Wait {
   /** Any release of resources, because they need a network address or a particular node. */
   release: boolean
   /** A task to stop on the node with their data. Every pass must reserve capacity for them. */
-  handover: boolean
+  reserves: boolean
   /** A monotonic time, because they wait for the node with their data only until then. */
   untilMs?: number
 }
 
 /** The services that one pass looks at. */
-interface Turn {
+interface Due {
   /** Services whose pending tasks may fit, or may need a new reason. */
   readonly ready: ReadonlySet<string>
-  /** Services that only need capacity to be reserved for a handover, and otherwise keep waiting. */
-  readonly handovers: ReadonlyMap<string, Wait>
+  /** Services that only need capacity to be reserved on a home node, and otherwise keep waiting. */
+  readonly reservations: ReadonlyMap<string, Wait>
 }
 
 export class PendingQueue {
   /** IDs of the services to look at in the next pass. */
   readonly #ready = new Set<string>()
   readonly #waiting = new Map<string, Wait>()
-  /** The subset of `#waiting` that waits for a handover. */
-  readonly #handovers = new Map<string, Wait>()
+  /** The subset of `#waiting` that reserves capacity. */
+  readonly #reservations = new Map<string, Wait>()
   /** Nodes that have changed, or on which resources were released, since the last pass. */
   readonly #releasedNodes = new Set<string>()
-  /** The subset of `#waiting` whose reasons are due to be refreshed, in turn. */
+  /** The subset of `#waiting` whose reasons are due to be refreshed, in order. */
   readonly #stale = new Set<string>()
   #refreshAtMs = Infinity
 
@@ -61,7 +61,7 @@ export class PendingQueue {
 
   wake(serviceId: string): void {
     this.#waiting.delete(serviceId)
-    this.#handovers.delete(serviceId)
+    this.#reservations.delete(serviceId)
     this.#stale.delete(serviceId)
     this.#ready.add(serviceId)
   }
@@ -73,8 +73,8 @@ export class PendingQueue {
   wait(serviceId: string, wait: Wait): void {
     this.#waiting.set(serviceId, wait)
     this.refreshBy(wait.untilMs ?? Infinity)
-    if (wait.handover) this.#handovers.set(serviceId, wait)
-    else this.#handovers.delete(serviceId)
+    if (wait.reserves) this.#reservations.set(serviceId, wait)
+    else this.#reservations.delete(serviceId)
   }
 
   /** Looks at the waiting services again at the given monotonic time, if not earlier. */
@@ -87,7 +87,7 @@ export class PendingQueue {
     else if (before !== undefined && isPending(before)) this.wake(before.serviceId)
     if (this.#waiting.size === 0) return
     if (before !== undefined && isReleased(before, after)) this.#releasedNodes.add(before.nodeId)
-    for (const serviceId of this.#handovers.keys()) this.wake(serviceId)
+    for (const serviceId of this.#reservations.keys()) this.wake(serviceId)
     const delayMs = Math.max(REASON_REFRESH_MS, this.#waiting.size * REFRESH_MS_PER_SERVICE)
     this.refreshBy(nowMs + delayMs)
   }
@@ -100,7 +100,7 @@ export class PendingQueue {
   }
 
   /** Removes and returns the services for the next pass. */
-  take(allocations: Allocations, nowMs: number): Turn {
+  take(allocations: Allocations, nowMs: number): Due {
     if (this.#refreshAtMs <= nowMs) {
       this.#refreshAtMs = Infinity
       for (const serviceId of this.#waiting.keys()) this.#stale.add(serviceId)
@@ -111,8 +111,8 @@ export class PendingQueue {
     }
     const ready = new Set(this.#ready)
     this.#ready.clear()
-    const handovers = ready.size > 0 ? [...this.#handovers] : []
-    return { ready, handovers: new Map(handovers.filter(([id]) => !ready.has(id))) }
+    const reservations = ready.size > 0 ? [...this.#reservations] : []
+    return { ready, reservations: new Map(reservations.filter(([id]) => !ready.has(id))) }
   }
 
   #wakeForReleases(allocations: Allocations): void {

@@ -6,15 +6,20 @@ import { ROLLOUT_ID } from '../../store/tables/release-rollout.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { usesHostOrNone, withTaskAddresses } from '../allocator/networks.ts'
-import type { Observations } from '../observations.ts'
-import type { Plan, Writable } from '../plan.ts'
-import { findAbsence, isUnneededSuccessor, returnWait, waitsFor } from '../returning-nodes.ts'
-import { pairedSlot } from '../standbys/pair-state.ts'
-import { isHomeReady, reservedNodeId, waitingReason } from '../volumes/home.ts'
+import type { Observations } from '../plan/observations.ts'
+import type { Plan, Writable } from '../plan/plan.ts'
+import {
+  findAbsence,
+  isUnneededSuccessor,
+  returnWait,
+  waitsFor,
+} from '../volumes/returning-nodes.ts'
+import { pairedSlot } from '../state/pair-state.ts'
+import { isHomeReady, reservedNodeId, waitingReason } from './home.ts'
 import { hostnameOf } from '../volumes/move-text.ts'
-import { nodesOfOtherReplicas } from '../volumes/other-replicas.ts'
+import { nodesOfOtherReplicas } from './other-replicas.ts'
 import { hasOneSlot, nodesWithoutPartners } from '../volumes/partners.ts'
-import { findHome } from '../volumes/volume-placement.ts'
+import { findHome } from './volume-placement.ts'
 import {
   maybeRecordFound,
   findSlotData,
@@ -30,7 +35,7 @@ import {
   type TaskRequirements,
 } from './filters.ts'
 import { preferSameNode, usageFor, withSharedResources } from './handover-placement.ts'
-import type { NodeUsage } from './node-usage.ts'
+import type { NodeUsage } from '../plan/node-usage.ts'
 import type { Wait } from './pending-queue.ts'
 import type { Ranking } from './ranking.ts'
 import { usagesFor } from './site-filters.ts'
@@ -85,7 +90,7 @@ export class Placement {
       }
       this.#reserve({ service, requirements }, task, reservedNodeId(plan, task, home))
       wait.release = true
-      wait.handover ||= home.obstacle === undefined || home.nextNodeId !== undefined
+      wait.reserves ||= home.obstacle === undefined || home.nextNodeId !== undefined
       if (home.retryAtMs !== undefined)
         wait.untilMs = Math.min(wait.untilMs ?? Infinity, home.retryAtMs)
       if (!this.#markPending(task, waitingReason(home))) break
@@ -117,7 +122,7 @@ export class Placement {
     const tasks = hasOneSlot(group.service.spec)
       ? this.placeAtHome(group.service, group.tasks, group.wait)
       : group.tasks
-    const isRollingOut = plan.store.get('releaseRollouts', ROLLOUT_ID)?.turn !== undefined
+    const isRollingOut = upgradingNodeId(plan) !== undefined
     for (const task of tasks) {
       const usage =
         !isRollingOut && isIndependent(plan, task)
@@ -208,14 +213,14 @@ export class Placement {
     takenIds: readonly string[],
   ): NodeUsage | undefined {
     const abandoned = findSlotData(this.plan, task)?.abandoned.map(({ nodeId }) => nodeId)
-    const turn = this.plan.store.get('releaseRollouts', ROLLOUT_ID)?.turn
+    const upgradingId = upgradingNodeId(this.plan)
     const bestExcept = (nodeIds: readonly string[]): NodeUsage | undefined =>
       ranking.bestExcept([...new Set([...nodeIds, ...takenIds])])
     const names = hasLocalData(this.plan, task) ? locationOf(this.plan, task).volumes : undefined
     const apart = names ? nodesWithoutPartners(this.plan, service, names, task.site) : NONE
     return (
       (apart.length > 0 ? bestExcept(apart) : undefined) ??
-      (turn && bestExcept([turn.nodeId, ...(abandoned ?? [])])) ??
+      (upgradingId ? bestExcept([upgradingId, ...(abandoned ?? [])]) : undefined) ??
       (abandoned && bestExcept(abandoned)) ??
       (takenIds.length === 0 ? ranking.best() : ranking.bestExcept(takenIds))
     )
@@ -281,6 +286,10 @@ export class Placement {
     if (endpoint?.networks !== undefined && usesHostOrNone(endpoint.networks)) return undefined
     return usage.freeAddress(this.#observations.lastAddress(usage.node.id))
   }
+}
+
+function upgradingNodeId({ store }: Plan): string | undefined {
+  return store.get('releaseRollouts', ROLLOUT_ID)?.turn?.nodeId
 }
 
 /**

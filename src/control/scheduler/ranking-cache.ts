@@ -3,9 +3,9 @@
  * it is needed. In a swarm with more nodes than the budget, one ranking takes several passes.
  */
 import type { Service } from '../../store/tables/services.ts'
-import type { Allocations } from '../indexes/allocations.ts'
-import type { Observations } from '../observations.ts'
-import type { Plan } from '../plan.ts'
+import type { Allocations } from '../plan/allocations.ts'
+import type { Observations } from '../plan/observations.ts'
+import type { Plan } from '../plan/plan.ts'
 import type { TaskRequirements } from './filters.ts'
 import { Ranking } from './ranking.ts'
 import { usagesFor } from './site-filters.ts'

@@ -9,10 +9,10 @@
  */
 import { Heap, NOT_IN_HEAP } from '../../base/heap.ts'
 import type { Node } from '../../store/tables/nodes.ts'
-import { propertyReader, type PropertyReader } from './constraints.ts'
+import { propertyReader, type PropertyReader } from '../model/constraints.ts'
 import { LOAD_FILTERS, STATIC_FILTERS, passes, relevantFilters } from './filters.ts'
 import type { Filter, TaskRequirements } from './filters.ts'
-import type { NodeUsage } from './node-usage.ts'
+import type { NodeUsage } from '../plan/node-usage.ts'
 
 /** Number of recent failures that makes a node the last choice (SwarmKit's `maxFailures`). */
 const NODE_FAILURES_MAX = 5

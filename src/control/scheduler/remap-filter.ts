@@ -4,7 +4,7 @@ import { isRemapped, isolationConflict, remapConflict } from '../../store/specs/
 import { runtimeFor } from '../../store/tables/node-runtimes.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { NodeUsage } from './node-usage.ts'
+import type { NodeUsage } from '../plan/node-usage.ts'
 
 interface Requirements {
   readonly task: Task

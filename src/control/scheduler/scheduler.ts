@@ -7,8 +7,8 @@
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
-import type { Observations } from '../observations.ts'
-import type { Plan } from '../plan.ts'
+import type { Observations } from '../plan/observations.ts'
+import type { Plan } from '../plan/plan.ts'
 import { reportDeadlineMs } from './device-filters.ts'
 import { buildRequirements } from './filters.ts'
 import { PendingQueue, type Wait } from './pending-queue.ts'
@@ -87,21 +87,21 @@ export class Scheduler {
   plan(plan: Plan, input: SchedulerInput): ReadonlySet<string> {
     for (const serviceId of plan.servicesWithNewTasks) this.queue.wake(serviceId)
     for (const serviceId of input.blocked.keys()) this.queue.wake(serviceId)
-    const { ready, handovers } = this.queue.take(plan.allocations, plan.context.nowMs)
-    const serviceIds = new Set([...ready, ...handovers.keys()])
+    const { ready, reservations } = this.queue.take(plan.allocations, plan.context.nowMs)
+    const serviceIds = new Set([...ready, ...reservations.keys()])
     const placement = new Placement(plan, this.#observations)
     const services = [...serviceIds].flatMap((id) => plan.get('services', id) ?? [])
     const batches = services
       .toSorted((a, b) => a.meta.createdVersion - b.meta.createdVersion)
       .flatMap((service) => this.#placeAtHome(placement, service, input) ?? [])
-      .map((batch) => withoutRetries(batch, handovers.get(batch.service.id)))
+      .map((batch) => withoutRetries(batch, reservations.get(batch.service.id)))
     // Tasks without a home node go last, so that they cannot take capacity that another task needs
     // on the node with its data.
     placement.reserveHomes()
     const deferred = this.#deferred
-    const turn = ({ service }: Batch): number => deferred.get(service.id) ?? deferred.size
+    const position = ({ service }: Batch): number => deferred.get(service.id) ?? deferred.size
     this.#deferred = new Map()
-    for (const batch of batches.toSorted((a, b) => turn(a) - turn(b))) {
+    for (const batch of batches.toSorted((a, b) => position(a) - position(b))) {
       this.#place(placement, batch, input)
     }
     const deferredIds = new Set(this.#deferred.keys())
@@ -115,7 +115,7 @@ export class Scheduler {
     const tasks = plan.pendingTasks(service.id)
     if (tasks.length === 0) return undefined
     const overflows = plan.overflows
-    const wait: Wait = { capacity: [], release: false, handover: false }
+    const wait: Wait = { capacity: [], release: false, reserves: false }
     if (!isAllocated(service)) {
       const reason = input.blocked.get(service.id)
       if (reason !== undefined) placement.markAllPending(tasks, reason)
@@ -168,7 +168,7 @@ export class Scheduler {
 /** Leaves out the tasks without a home if nothing has happened that they were waiting for. */
 function withoutRetries(batch: Batch, earlier: Wait | undefined): Batch {
   if (earlier === undefined) return batch
-  return { ...batch, groups: [], wait: { ...earlier, handover: batch.wait.handover } }
+  return { ...batch, groups: [], wait: { ...earlier, reserves: batch.wait.reserves } }
 }
 
 /** Groups tasks by spec version, by whether they name their node, by handover and by site. */

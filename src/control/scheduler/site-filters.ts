@@ -1,12 +1,12 @@
-/** The filters for tasks that are bound to a site (`control/sites/`). */
+/** The filters for tasks that are bound to a site (`model/site-slots.ts`). */
 import { pluralise } from '../../base/wording.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { Plan } from '../plan.ts'
-import { isAtSite } from '../sites/site-slots.ts'
-import { isForeignVolume } from '../sites/site-volumes.ts'
-import { formatVolumes, persistentMounts, volumeNames } from '../volumes/task-volumes.ts'
+import type { Plan } from '../plan/plan.ts'
+import { isAtSite } from '../model/site-slots.ts'
+import { isForeignVolume } from '../volumes/site-volumes.ts'
+import { formatVolumes, persistentMounts, volumeNames } from '../model/task-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { NodeUsage } from './node-usage.ts'
+import type { NodeUsage } from '../plan/node-usage.ts'
 
 interface Requirements {
   readonly task: Task

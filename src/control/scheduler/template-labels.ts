@@ -7,7 +7,7 @@ import { features } from '../../store/features.ts'
 import { fileReferences } from '../../store/specs/file-references.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { Plan } from '../plan.ts'
+import type { Plan } from '../plan/plan.ts'
 
 /** The results for each spec, which all replicas of a service share. */
 const READS_LABELS = new WeakMap<TaskSpec, boolean>()

@@ -1,9 +1,9 @@
 /** What the rule table (`rules.ts`) is asked, and what it answers. */
-import type { ReplicaMove } from '../../store/tables/rebalance-status.ts'
+import type { RebalanceEntry } from '../../store/tables/rebalance-status.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { TaskSeed } from '../orchestrator/slots.ts'
+import type { TaskSeed } from '../state/slots.ts'
 
 interface ChoiceDetails {
   /** `others` are more empty slots, which get the same task. */
@@ -13,7 +13,7 @@ interface ChoiceDetails {
   readonly update: unknown
   readonly 'make-room': unknown
   readonly 'hand-over-update': unknown
-  readonly rebalance: { readonly move: ReplicaMove }
+  readonly rebalance: { readonly entry: RebalanceEntry }
 }
 
 export type ChoiceOf<T extends keyof ChoiceDetails> = {

@@ -11,18 +11,18 @@ import { pairReportOf, partnerOf, type Pair } from '../../store/specs/standby.ts
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { Task, TaskStandby } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
-import type { Slot } from '../indexes/slot-index.ts'
-import { isReloading, hasFailedReload } from '../orchestrator/config-reload.ts'
-import { replacementSource } from '../orchestrator/earlier-spec.ts'
-import { isDirty } from '../orchestrator/outdated-tasks.ts'
-import type { ServiceContext } from '../orchestrator/service-work.ts'
-import { isServing } from '../orchestrator/slots.ts'
-import { updateSettings } from '../orchestrator/update-settings.ts'
-import { Plan } from '../plan.ts'
-import { waitsFor } from '../returning-nodes.ts'
-import { measureNode } from '../scheduler/measure-node.ts'
-import { reservationOf } from '../scheduler/node-usage.ts'
-import { isAtSite } from '../sites/site-slots.ts'
+import type { Slot } from '../model/slot-index.ts'
+import { isReloading, hasFailedReload } from '../state/config-reload.ts'
+import { replacementSource } from '../state/earlier-spec.ts'
+import { isDirty } from '../state/outdated-tasks.ts'
+import type { ServiceContext } from '../plan/service-work.ts'
+import { isServing } from '../state/slots.ts'
+import { updateSettings } from '../model/update-settings.ts'
+import type { Plan } from '../plan/plan.ts'
+import { waitsFor } from '../volumes/returning-nodes.ts'
+import { measureNode } from '../plan/measure-node.ts'
+import { reservationOf } from '../plan/node-usage.ts'
+import { isAtSite } from '../model/site-slots.ts'
 import {
   isDrained,
   isUp,
@@ -34,15 +34,15 @@ import {
   rollbackOf,
   lastNodeChangeMs,
   type PairedSlot,
-} from '../standbys/pair-state.ts'
-import { ownRecord, hasOtherData, recordsAfterPair } from '../standbys/pair-volumes.ts'
-import { StandbyPlacement, isSameSite } from '../standbys/standby-placement.ts'
-import { isUnassigned, shouldRun } from '../task-state.ts'
+} from '../state/pair-state.ts'
+import { ownRecord, hasOtherData, recordsAfterPair } from '../volumes/pair-volumes.ts'
+import { StandbyPlacement, isSameSite } from '../scheduler/standby-placement.ts'
+import { isUnassigned, shouldRun } from '../model/task-state.ts'
 import { reportOf } from '../volumes/claims.ts'
 import { withoutCopies } from '../volumes/copy-records.ts'
 import { allowsNode } from '../volumes/partners.ts'
 import { isGone, onRejoinedNode } from '../volumes/reported-volumes.ts'
-import { usersOf } from '../volumes/shared-volumes.ts'
+import { usersOf } from '../model/shared-volumes.ts'
 import { hasLocalData } from '../volumes/volume-records.ts'
 
 /** How long a standby's node may be down before another node takes its place. */

@@ -1,19 +1,19 @@
 /** The facts about a replica that rebalancing has chosen for another node. */
 import { rebalancesAutomatically } from '../../store/specs/service-labels.ts'
-import type { ReplicaMove } from '../../store/tables/rebalance-status.ts'
+import type { RebalanceEntry } from '../../store/tables/rebalance-status.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
-import type { Slot } from '../indexes/slot-index.ts'
-import { isDirty } from '../orchestrator/outdated-tasks.ts'
-import type { ServiceContext } from '../orchestrator/service-work.ts'
-import { isServing } from '../orchestrator/slots.ts'
-import { isInProgress } from '../orchestrator/update-progress.ts'
-import { settingsOf } from '../orchestrator/update-settings.ts'
-import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
+import type { Slot } from '../model/slot-index.ts'
+import { isDirty } from '../state/outdated-tasks.ts'
+import type { ServiceContext } from '../plan/service-work.ts'
+import { isServing } from '../state/slots.ts'
+import { isInProgress } from '../plan/update-progress.ts'
+import { settingsOf } from '../model/update-settings.ts'
+import { meetsConstraintExpressions } from '../model/constraints.ts'
 import { wouldFit } from '../scheduler/fit-check.ts'
-import { isAtSite } from '../sites/site-slots.ts'
-import { shouldRun } from '../task-state.ts'
+import { isAtSite } from '../model/site-slots.ts'
+import { shouldRun } from '../model/task-state.ts'
 
 export interface Rebalance {
   readonly fromNodeId: string
@@ -36,7 +36,7 @@ export function isRebalanceWanted({ spec, rebalanceRequest }: Service): boolean 
 }
 
 /** Whether the entry of the rebalancing's status still needs attention. */
-export function isOpen({ state }: ReplicaMove): boolean {
+export function isOpen({ state }: RebalanceEntry): boolean {
   return state === 'moving' || state === 'returning'
 }
 
@@ -44,9 +44,9 @@ export function findRebalance(context: ServiceContext, slot: Slot): Rebalance | 
   const { plan, service, observations } = context
   const { rebalanceStatus: status, specVersion, spec } = service
   if (status?.state !== 'running') return undefined
-  const move = status.moves.find((each) => each.slot === slot.number && isOpen(each))
-  if (move === undefined) return undefined
-  const { fromNodeId, oldTaskId, newTaskId } = move
+  const entry = status.moves.find((each) => each.slot === slot.number && isOpen(each))
+  if (entry === undefined) return undefined
+  const { fromNodeId, oldTaskId, newTaskId } = entry
   const old = slot.live.find((task) => task.id === oldTaskId && isServing(plan, task))
   const successor = plan.get('tasks', newTaskId)
   const isUpdating =
@@ -61,7 +61,7 @@ export function findRebalance(context: ServiceContext, slot: Slot): Rebalance | 
     successor,
     isCancelled: isUpdating || !isRebalanceWanted(service),
     placeByMs: (sinceMs ?? plan.context.nowMs) + settingsOf(spec.UpdateConfig).monitorMs,
-    hasFailed: move.state === 'returning' || (!!successor && hasFailed(context, successor)),
+    hasFailed: entry.state === 'returning' || (!!successor && hasFailed(context, successor)),
     fitsOnOldNode(task) {
       const next = { ...task, specVersion, spec: spec.TaskTemplate, nodeId: fromNodeId }
       const stopping = slot.tasks.filter((other) => !shouldRun(other))

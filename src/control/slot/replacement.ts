@@ -10,7 +10,8 @@
  */
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import { compareTaskStates, isTerminal, type Task } from '../../store/tables/tasks.ts'
-import { isUnassigned, isUnplaced } from '../task-state.ts'
+import { isUnassigned, isUnplaced } from '../model/task-state.ts'
+import { isPaused } from '../plan/update-progress.ts'
 import type { NewTask, Step } from './decision.ts'
 import type { SlotFacts } from './facts.ts'
 import type { Rebalance } from './rebalance-facts.ts'
@@ -51,7 +52,12 @@ export function replace(slot: SlotFacts, old: Task, order: Order, options: Optio
 /**
  * Replaces a task that cannot stay where it is, with the spec that it may run outside an update.
  */
-export function relocate(slot: SlotFacts, old: Task, order: Order, failures = 0): Step | undefined {
+export function replaceElsewhere(
+  slot: SlotFacts,
+  old: Task,
+  order: Order,
+  failures = 0,
+): Step | undefined {
   const source = slot.successorSource(old)
   return source && replace(slot, old, order, { source, attempt: old.attempt + failures })
 }
@@ -131,7 +137,7 @@ export function whenReady(slot: SlotFacts, { cause, successor }: Preparation): n
 function isPointlessUpdate(slot: SlotFacts, successor: Task, others: readonly Task[]): boolean {
   if (others.length === 0) return false
   if (slot.isLost(successor) || slot.isOutdated(successor)) return true
-  if (slot.service.updateStatus?.state.endsWith('paused') === true) return true
+  if (slot.awaitsPromotion || isPaused(slot.service.updateStatus?.state)) return true
   const present = others.filter((task) => !slot.isLost(task))
   if (present.length === 0) return isUnassigned(successor) || isTerminal(successor.status.state)
   return present.some((task) => !slot.isOutdated(task))

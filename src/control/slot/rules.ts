@@ -9,26 +9,27 @@ import { isInterrupted, isUnenforceable, shouldRestart } from '../../store/specs
 import { primaryIn } from '../../store/specs/standby.ts'
 import { awaitsHandover, isTakingOver } from '../../store/specs/task-handover.ts'
 import { isTerminal, type Task, type TaskStandby } from '../../store/tables/tasks.ts'
-import { isOnTrial } from '../orchestrator/canaries.ts'
-import { reloaded } from '../orchestrator/config-reload.ts'
-import { finishedTask, isOccupied } from '../orchestrator/slots.ts'
-import { settingsOf } from '../orchestrator/update-settings.ts'
-import { isSingle, isStandby, isUnassigned, shouldRun, isUnplaced } from '../task-state.ts'
-import { hasStarted } from '../volumes/task-volumes.ts'
+import { isOnTrial } from '../model/canaries.ts'
+import { reloaded } from '../state/config-reload.ts'
+import { finishedTask, isOccupied } from '../state/slots.ts'
+import { settingsOf } from '../model/update-settings.ts'
+import { isSingle, isStandby, isUnassigned, shouldRun, isUnplaced } from '../model/task-state.ts'
+import { hasStarted } from '../model/task-volumes.ts'
 import type { Relocation } from './data-facts.ts'
 import type { Choice, ChoiceOf, Step } from './decision.ts'
 import { isRejected, type SlotFacts } from './facts.ts'
-import { markOf, PairFacts } from './pair-facts.ts'
+import type { PairFacts } from './pair-facts.ts'
+import { markOf } from './pair-facts.ts'
 import {
   handOver,
   prepareUpdate,
-  relocate,
+  replaceElsewhere,
   replace,
   taskToKeep,
   findPreparation,
   whenReady,
 } from './replacement.ts'
-import { TakeoverFacts } from './takeover-facts.ts'
+import type { TakeoverFacts } from './takeover-facts.ts'
 
 export type Rules<Facts> = Readonly<Record<string, (facts: Facts) => Step | undefined>>
 
@@ -42,7 +43,50 @@ const RETRY_DELAY_MS = 5_000
 /** Leaves the slot as it is, and skips the later rules. */
 const HOLD: Step = {}
 
-/** The rules for a slot that a planner has chosen from among others. */
+/** The rules that come before all others, so that those can trust a pair's recorded primary. */
+export const TAKEOVER_RULES: Rules<TakeoverFacts> = {
+  /** Once a successor runs or has data on a third node, both of the pair's tasks stop. */
+  'end-overtaken-pair': (facts) => (facts.isOvertaken ? dissolve(facts, facts.members) : undefined),
+
+  /**
+   * A takeover is adopted: the two tasks swap their roles, the data's location follows, and the
+   * jobs that were running on the old data start again.
+   */
+  'adopt-takeover'(facts) {
+    const { pair, slot, turn } = facts
+    if (primaryIn(pair, turn) === pair.primaryNodeId) return undefined
+    const { standby: _mark, ...primary } = facts.standby
+    const mark = markOf({ ...pair, turn, primaryNodeId: primary.nodeId })
+    // The old primary's task is not stopped, because it may already have taken over again.
+    const own = slot.live.filter(({ nodeId }) => nodeId === pair.primaryNodeId)
+    const deposed =
+      own.findLast(hasStarted) ?? own.findLast((t) => t.desiredState === 'running') ?? own.at(-1)
+    const standby = deposed ? asStandby(deposed, mark) : facts.standbyFor(primary, mark)
+    const { records, strays, reruns } = facts.dataAfter(primary)
+    const others = [...slot.live.filter((task) => task !== deposed), ...strays]
+    return {
+      tasks: [primary, standby ?? [], reruns].flat(),
+      records,
+      stop: others,
+      isGuarded: true,
+    }
+  },
+
+  /** If the nodes have swapped an even number of times, only the new turn is recorded. */
+  'record-turn': ({ pair, standby, turn }) =>
+    turn > pair.turn ? write([{ ...standby, standby: markOf({ ...pair, turn }) }]) : undefined,
+
+  /** A successor on a third node that has not run yet is dropped if a node of the pair returns. */
+  'drop-displaced'(facts) {
+    const displaced = facts.rivals.filter((task) => facts.isDisplaced(task))
+    return displaced.length > 0 ? { stop: displaced, isGuarded: true } : undefined
+  },
+}
+
+/**
+ * Scaling, updates, rebalancing and the check of a node compare slots with each other. They only
+ * choose a slot, and one of these rules then decides it.
+ */
 export const CHOSEN_RULES: ChosenRules = {
   /** The service lacks replicas, so an empty slot gets a task. */
   fill: ({ storedService: source, number }, { others }) => ({
@@ -59,7 +103,7 @@ export const CHOSEN_RULES: ChosenRules = {
   evict: (slot, { task, reason }) => evict(slot, task, reason),
 
   /**
-   * It is the slot's turn in a rolling update. If only configs have changed and the service reloads
+   * A rolling update has reached the slot. If only configs have changed and the service reloads
    * them, no task is replaced. With `start-first`, or if the data has to move, the old task keeps
    * running. With `stop-first`, it runs while its successor is prepared, unless it is not running
    * anyway or the service has `skein.download-first=off`.
@@ -97,7 +141,7 @@ export const CHOSEN_RULES: ChosenRules = {
   },
 
   /** A successor is created on the node that rebalancing has chosen, in the update order. */
-  rebalance(slot, { move: { oldTaskId, newTaskId: id, toNodeId: nodeId } }) {
+  rebalance(slot, { entry: { oldTaskId, newTaskId: id, toNodeId: nodeId } }) {
     const old = slot.live.find((task) => task.id === oldTaskId)
     const { order } = settingsOf(slot.service.spec.UpdateConfig)
     const first = order === 'start-first' ? order : 'prepare-first'
@@ -217,7 +261,9 @@ export const RULES: Rules<SlotFacts> = {
   /**
    * If a node returns with its task before a successor has been placed, the successor is dropped.
    */
-  'drop-unneeded': (slot) => stop(slot.live.filter((task) => slot.isUnneededSuccessor(task))),
+  'drop-unneeded'(slot) {
+    return stop(slot.live.filter((task) => slot.isUnneededSuccessor(task)))
+  },
 
   /**
    * The slot is left to its pair while the standby may take over from a lost or drained primary.
@@ -302,7 +348,7 @@ export const RULES: Rules<SlotFacts> = {
   'replace-with-data'(slot) {
     const old = slot.newest('moving')
     if (old === undefined || slot.live.some(({ nodeId }) => nodeId !== old.nodeId)) return undefined
-    return relocate(slot, old, 'start-first')
+    return replaceElsewhere(slot, old, 'start-first')
   },
 
   /**
@@ -311,13 +357,13 @@ export const RULES: Rules<SlotFacts> = {
    */
   'replace-drained'(slot) {
     const old = slot.newest('draining')
-    return old && relocate(slot, old, 'prepare-first')
+    return old && replaceElsewhere(slot, old, 'prepare-first')
   },
 
   /** A task on a node that is down gets a successor, but is kept, because the node may return. */
   'replace-unreachable'(slot) {
     const old = slot.newest('unreachable')
-    return old && relocate(slot, old, 'start-first')
+    return old && replaceElsewhere(slot, old, 'start-first')
   },
 
   /** It is given up once a successor runs, or when the lease of a `single` task has run out. */
@@ -341,7 +387,7 @@ export const RULES: Rules<SlotFacts> = {
     if (old === undefined) return undefined
     if (old !== slot.newest('lost') || (hasEnded(old) && !shouldRestart(old)))
       return { stop: [old] }
-    return relocate(slot, old, 'at-once', Number(hasEnded(old) && !isInterrupted(old)))
+    return replaceElsewhere(slot, old, 'at-once', Number(hasEnded(old) && !isInterrupted(old)))
   },
 
   /** A task that has ended is not replaced if its restart policy allows no further attempt. */
@@ -357,7 +403,8 @@ export const RULES: Rules<SlotFacts> = {
     if (old === undefined) return undefined
     if (dueMs(old) > slot.nowMs) return waitFor(dueMs(old))
     if (old !== slot.newest('ended')) return { stop: [old] }
-    if (isRejected(old)) return relocate(slot, old, 'at-once', Number(!isUnenforceable(old)))
+    if (isRejected(old))
+      return replaceElsewhere(slot, old, 'at-once', Number(!isUnenforceable(old)))
     return { tasks: [slot.restartOf(old) ?? []].flat(), stop: [old] }
   },
 
@@ -370,7 +417,7 @@ export const RULES: Rules<SlotFacts> = {
     const missing = old?.spec.ContainerSpec.Mounts && slot.data.missingFor(old)
     if (old === undefined || missing === undefined || slot.hasReadyStandby) return undefined
     if (missing.type === 'wait') return waitFor(missing.untilMs)
-    const step = relocate(slot, old, 'at-once')
+    const step = replaceElsewhere(slot, old, 'at-once')
     return step && { ...step, records: missing.records }
   },
 
@@ -393,7 +440,7 @@ export const RULES: Rules<SlotFacts> = {
     const old = slot.newest('active')
     const dueMs = old?.desiredState === 'running' ? slot.deviceDueMs(old) : undefined
     if (old === undefined || dueMs === undefined || slot.hasReadyStandby) return undefined
-    return waitUntil(slot, dueMs) ?? relocate(slot, old, 'at-once')
+    return waitUntil(slot, dueMs) ?? replaceElsewhere(slot, old, 'at-once')
   },
 
   /**
@@ -429,53 +476,13 @@ export const RULES: Rules<SlotFacts> = {
    */
   'stop-duplicates'(slot) {
     if (slot.live.length < 2) return undefined
-    const isPaused = slot.service.updateStatus?.state === 'paused'
+    const isPaused = slot.awaitsPromotion || slot.service.updateStatus?.state === 'paused'
     const versionOf = (task: Task): number | string => {
       if (slot.isJob || !slot.isOutdated(task)) return 'current'
       return isPaused ? task.specVersion : task.id
     }
     const present = slot.live.filter((task) => !slot.isLost(task))
     return stop([...Map.groupBy(present, versionOf).values()].flatMap(allButOne))
-  },
-}
-
-/** The rules that come before all others, so that those can trust a pair's recorded primary. */
-export const TAKEOVER_RULES: Rules<TakeoverFacts> = {
-  /** Once a successor runs or has data on a third node, both of the pair's tasks stop. */
-  'end-overtaken-pair': (facts) => (facts.isOvertaken ? dissolve(facts, facts.members) : undefined),
-
-  /**
-   * A takeover is adopted: the two tasks swap their roles, the data's location follows, and the
-   * jobs that were running on the old data start again.
-   */
-  'adopt-takeover'(facts) {
-    const { pair, slot, turn } = facts
-    if (primaryIn(pair, turn) === pair.primaryNodeId) return undefined
-    const { standby: _mark, ...primary } = facts.standby
-    const mark = markOf({ ...pair, turn, primaryNodeId: primary.nodeId })
-    // The old primary's task is not stopped, because it may already have taken over again.
-    const own = slot.live.filter(({ nodeId }) => nodeId === pair.primaryNodeId)
-    const deposed =
-      own.findLast(hasStarted) ?? own.findLast((t) => t.desiredState === 'running') ?? own.at(-1)
-    const standby = deposed ? asStandby(deposed, mark) : facts.standbyFor(primary, mark)
-    const { records, strays, reruns } = facts.dataAfter(primary)
-    const others = [...slot.live.filter((task) => task !== deposed), ...strays]
-    return {
-      tasks: [primary, standby ?? [], reruns].flat(),
-      records,
-      stop: others,
-      isGuarded: true,
-    }
-  },
-
-  /** If the nodes have swapped an even number of times, only the new turn is recorded. */
-  'record-turn': ({ pair, standby, turn }) =>
-    turn > pair.turn ? write([{ ...standby, standby: markOf({ ...pair, turn }) }]) : undefined,
-
-  /** A successor on a third node that has not run yet is dropped if a node of the pair returns. */
-  'drop-displaced'(facts) {
-    const displaced = facts.rivals.filter((task) => facts.isDisplaced(task))
-    return displaced.length > 0 ? { stop: displaced, isGuarded: true } : undefined
   },
 }
 

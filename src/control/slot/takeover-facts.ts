@@ -2,18 +2,18 @@
 import { pairReportOf, partnerOf, type Pair } from '../../store/specs/standby.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { Task, TaskStandby } from '../../store/tables/tasks.ts'
-import type { Slot } from '../indexes/slot-index.ts'
-import type { ServiceContext } from '../orchestrator/service-work.ts'
-import { isUsable, isServing } from '../orchestrator/slots.ts'
-import { takeoverDueMs, type PairedSlot } from '../standbys/pair-state.ts'
+import type { Slot } from '../model/slot-index.ts'
+import type { ServiceContext } from '../plan/service-work.ts'
+import { isUsable, isServing } from '../state/slots.ts'
+import { takeoverDueMs, type PairedSlot } from '../state/pair-state.ts'
 import {
   ownRecord,
   hasOtherData,
   recordsAfterPair,
   recordsAfterTakeover,
-} from '../standbys/pair-volumes.ts'
-import { StandbyPlacement } from '../standbys/standby-placement.ts'
-import { isUnassigned } from '../task-state.ts'
+} from '../volumes/pair-volumes.ts'
+import { StandbyPlacement } from '../scheduler/standby-placement.ts'
+import { isUnassigned } from '../model/task-state.ts'
 import { relocationOf, type Relocation } from './data-facts.ts'
 
 export class TakeoverFacts implements PairedSlot {

@@ -1,12 +1,12 @@
 /** The facts about a slot's part in a rolling update. */
 import type { Task } from '../../store/tables/tasks.ts'
-import type { Slot } from '../indexes/slot-index.ts'
-import { awaitsItsNode, isOutOfReach } from '../orchestrator/late-slots.ts'
-import { isDirty } from '../orchestrator/outdated-tasks.ts'
-import type { ServiceContext } from '../orchestrator/service-work.ts'
-import { finishedTask } from '../orchestrator/slots.ts'
-import type { Plan } from '../plan.ts'
-import { awaitsDependency } from '../sites/site-dependencies.ts'
+import type { Slot } from '../model/slot-index.ts'
+import { awaitsItsNode, isOutOfReach } from '../state/late-slots.ts'
+import { isDirty } from '../state/outdated-tasks.ts'
+import type { ServiceContext } from '../plan/service-work.ts'
+import { finishedTask } from '../state/slots.ts'
+import type { Plan } from '../plan/plan.ts'
+import { awaitsDependency } from '../state/site-dependencies.ts'
 
 /** The tasks that occupy the slot, and that the update may replace. */
 export interface SlotUpdate {

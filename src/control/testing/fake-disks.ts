@@ -9,20 +9,16 @@ import type { LoopRunner } from '../../store/loops/loop-runner.ts'
 import { includes } from '../../store/specs/volume-version.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import { testLoops } from '../../store/testing/loops.ts'
-import { transferLoop } from '../volumes/transfer-loop.ts'
-import type { Planner } from '../planner.ts'
-import { tasksMounting } from '../volumes/shared-volumes.ts'
-import type {
-  TransferRequest,
-  TransferResult,
-  VolumeTransfers,
-} from '../volumes/transfers/interfaces.ts'
+import { transferLoop } from '../transfers/transfer-loop.ts'
+import type { Planner } from '../planner/planner.ts'
+import { tasksMounting } from '../model/shared-volumes.ts'
+import type { TransferRequest, TransferResult, VolumeTransfers } from '../transfers/interfaces.ts'
 import { FakeNodeChecks } from './fake-node-checks.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 import { FakeVolumes, type FakeVolume } from './fake-volumes.ts'
 
 // Loaded in advance, so that the loop starts at the same virtual time in every run.
-await import('../volumes/transfers/volume-loop.ts')
+await import('../transfers/volume-loop.ts')
 
 export class FakeDisks implements VolumeTransfers {
   readonly contents: FakeVolumes

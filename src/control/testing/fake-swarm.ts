@@ -28,17 +28,17 @@ import type {
   ProposeOptions,
   Proposer,
 } from '../../store/transactions/transaction.ts'
-import { isReloading } from '../orchestrator/config-reload.ts'
+import { isReloading } from '../state/config-reload.ts'
 import { createService, updateService } from '../commands/commands.ts'
-import type { ControlOptions } from '../control-loop.ts'
-import { ControlPlane } from '../control-plane.ts'
-import type { Reachability } from '../node-planner.ts'
-import type { Writable } from '../plan.ts'
-import { isStandby } from '../task-state.ts'
+import type { ControlOptions } from '../planner/control-loop.ts'
+import { ControlPlane } from '../planner/control-plane.ts'
+import type { Reachability } from '../planner/node-planner.ts'
+import type { Writable } from '../plan/plan.ts'
+import { isStandby } from '../model/task-state.ts'
 import { LeaseHolders } from './lease-holders.ts'
 import { ManualClock } from './manual-clock.ts'
 import { delaysHandover, isTakingOver } from '../../store/specs/task-handover.ts'
-import { hasStopped } from '../orchestrator/slots.ts'
+import { hasStopped } from '../state/slots.ts'
 
 /** How a fake agent treats tasks of an image. */
 type Behaviour = 'run' | 'wait' | 'reject' | 'fail' | 'complete' | 'hang'

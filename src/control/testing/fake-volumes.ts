@@ -10,7 +10,7 @@ import type { Task, TaskStatus } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy, storedVolumeId, type VolumeReport } from '../../store/tables/volumes.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import { checkStart, type VolumeStep } from '../volumes/start-check.ts'
-import { persistentMounts, volumeNames } from '../volumes/task-volumes.ts'
+import { persistentMounts, volumeNames } from '../model/task-volumes.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 
 export interface FakeVolume {

@@ -10,7 +10,7 @@ import type { LeaseAnswer, LeaseRequest } from '../../store/leases.ts'
 import type { TaskContract } from '../../store/specs/partition-contract.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isSingle } from '../task-state.ts'
+import { isSingle } from '../model/task-state.ts'
 
 /** The nodes' clocks are slower than the leader's, so their leases last longer. */
 const CLOCK_RATE = 0.99

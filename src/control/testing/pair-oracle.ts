@@ -2,7 +2,7 @@
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { pairDefinedBy, primaryIn, type Pair } from '../../store/specs/standby.ts'
 import { slotKey } from '../../store/tables/tasks.ts'
-import { isStandby, shouldRun } from '../task-state.ts'
+import { isStandby, shouldRun } from '../model/task-state.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 
 /** Makes `swarm` throw as soon as an invariant is violated. */

@@ -12,17 +12,17 @@ import type { Node } from '../../store/tables/nodes.ts'
 import { holdsResources, isTerminal, slotKey, type Task } from '../../store/tables/tasks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { Counts } from '../indexes/counts.ts'
-import type { Indexes } from '../indexes/indexes.ts'
-import { slotKeyOf } from '../indexes/slot-index.ts'
-import { isGlobal } from '../orchestrator/service-mode.ts'
-import type { Plan } from '../plan.ts'
-import { Planner } from '../planner.ts'
-import { findAbsence, isUnneededSuccessor } from '../returning-nodes.ts'
-import { hostPortKeys, sharesResources } from '../scheduler/node-usage.ts'
+import type { Counts } from '../plan/counts.ts'
+import type { Indexes } from '../plan/indexes.ts'
+import { slotKeyOf } from '../model/slot-index.ts'
+import { isGlobal } from '../model/service-mode.ts'
+import type { Plan } from '../plan/plan.ts'
+import { Planner } from '../planner/planner.ts'
+import { findAbsence, isUnneededSuccessor } from '../volumes/returning-nodes.ts'
+import { hostPortKeys, sharesResources } from '../plan/node-usage.ts'
 import { isIndependent } from '../scheduler/placement.ts'
 import { CONTACT_RETRY_MS } from '../slot/pair-facts.ts'
-import { pairedSlot } from '../standbys/pair-state.ts'
+import { pairedSlot } from '../state/pair-state.ts'
 import {
   byAge,
   isPending,
@@ -31,9 +31,9 @@ import {
   isUnassigned,
   shouldRun,
   withoutStandbys,
-} from '../task-state.ts'
-import { nodesOfOtherReplicas } from '../volumes/other-replicas.ts'
-import { findHome } from '../volumes/volume-placement.ts'
+} from '../model/task-state.ts'
+import { nodesOfOtherReplicas } from '../scheduler/other-replicas.ts'
+import { findHome } from '../scheduler/volume-placement.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 
 /** While the store does not change, the idle planner is checked this often, for missed timers. */

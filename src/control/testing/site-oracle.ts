@@ -5,7 +5,7 @@
 import { ok } from 'node:assert'
 import { siteOf } from '../../store/specs/node-labels.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { isPlaced } from '../task-state.ts'
+import { isPlaced } from '../model/task-state.ts'
 import type { FakeDisks } from './fake-disks.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 

@@ -9,8 +9,8 @@ import type { SlotData, VolumeClaim } from '../../store/tables/slot-volumes.ts'
 import { isUnchangedCopy, storedVolumeId } from '../../store/tables/volumes.ts'
 import type { StoredVolume, VolumeReport } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isAtSite } from '../sites/site-slots.ts'
-import { ownersOf } from './shared-volumes.ts'
+import { isAtSite } from '../model/site-slots.ts'
+import { ownersOf } from '../model/shared-volumes.ts'
 
 /** How a node's volume differs from the claimed one. */
 export type Mismatch =

@@ -83,7 +83,8 @@ export function changedRecords(store: StoreView, { table, id, after }: Change): 
 
 /**
  * Returns the copies that the leader checks regularly. What a move has left behind is checked only
- * if it counts as a scheduled copy, or may keep another replica waiting (`other-replicas.ts`).
+ * if it counts as a scheduled copy, or may keep another replica waiting
+ * (`scheduler/other-replicas.ts`).
  */
 export function watchedCopies(store: StoreView, record: SlotVolumes): readonly VolumeCopy[] {
   const { serviceId, slot, copies = [] } = record

@@ -7,9 +7,9 @@ import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { lacksData, missingVolumesOf, slotKey } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy, type StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isJob } from '../orchestrator/service-mode.ts'
-import { hasStopped } from '../orchestrator/slots.ts'
-import { isPending, shouldRun, withoutStandbys } from '../task-state.ts'
+import { isJob } from '../model/service-mode.ts'
+import { hasStopped } from '../state/slots.ts'
+import { isPending, shouldRun, withoutStandbys } from '../model/task-state.ts'
 import { claimsOf, reportOf, reportsNamed, startsAfresh, unmergedVolumes } from './claims.ts'
 import { hostnameOf, nodeReference, timeText } from './move-text.ts'
 import {
@@ -21,12 +21,12 @@ import {
   type Sharer,
 } from './partners.ts'
 import { isGone } from './reported-volumes.ts'
-import { formatVolumes } from './task-volumes.ts'
+import { formatVolumes } from '../model/task-volumes.ts'
 import { policyOf } from './volume-policy.ts'
 import { volumeView } from './volume-records.ts'
 import type { VolumeTrouble } from './volume-status.ts'
 import { isComposeMount } from '../../store/specs/compose-mounts.ts'
-import { onlySlot, siteOfSlot } from '../sites/site-slots.ts'
+import { onlySlot, siteOfSlot } from '../model/site-slots.ts'
 
 /** Returns the volumes on other nodes that have writes without which the slot has continued. */
 export function divergedVolumes(store: StoreView, record: SlotVolumes): StoredVolume[] {

@@ -17,11 +17,11 @@ import {
 import type { VolumeReport } from '../../store/tables/volumes.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { hasStopped } from '../orchestrator/slots.ts'
-import { byAge, shouldRun } from '../task-state.ts'
+import { hasStopped } from '../state/slots.ts'
+import { byAge, shouldRun } from '../model/task-state.ts'
 import { reportOf, type Mismatch } from './claims.ts'
 import { hostnameOf, nodeReference } from './move-text.ts'
-import { formatVolumes } from './task-volumes.ts'
+import { formatVolumes } from '../model/task-volumes.ts'
 import type { VolumeTrouble } from './volume-status.ts'
 
 /** Returns how `found` falls short of the task's data, if the task must wait for that. */

@@ -1,14 +1,15 @@
 /**
- * The work that the phases of a move ask for (`move-planner.ts`), and what its completion does to
- * the records. The leader's volume loop does the work, and a dry run assumes that it succeeds.
+ * The work that the phases of a move ask for (`planner/move-planner.ts`), and what its completion
+ * does to the records. The leader's volume loop does the work, and a dry run assumes that it
+ * succeeds.
  */
 import { at } from '../../base/assert.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { recordsAfterCopy, withFields, withoutCopies } from './copy-records.ts'
 import type { FinishedCopy, Route } from './copy-records.ts'
-import { ownersOf, sharingGroups, usersOf, volumesOf } from './shared-volumes.ts'
-import { hasPersistentMounts } from './task-volumes.ts'
+import { ownersOf, sharingGroups, usersOf, volumesOf } from '../model/shared-volumes.ts'
+import { hasPersistentMounts } from '../model/task-volumes.ts'
 import { policyOf } from './volume-policy.ts'
 import { volumeView } from './volume-records.ts'
 

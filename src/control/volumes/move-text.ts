@@ -4,7 +4,7 @@ import { features, requiredRelease } from '../../store/features.ts'
 import type { SlotData } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { completeCopies } from './copy-records.ts'
-import { formatVolumes } from './task-volumes.ts'
+import { formatVolumes } from '../model/task-volumes.ts'
 
 type Nodes = Pick<StoreView, 'get'>
 

@@ -6,8 +6,8 @@ import { nameBeforeKept } from '../../store/specs/local-volume.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isGlobal } from '../orchestrator/service-mode.ts'
-import { persistentMounts, volumeNames } from './task-volumes.ts'
+import { isGlobal } from '../model/service-mode.ts'
+import { persistentMounts, volumeNames } from '../model/task-volumes.ts'
 
 /** Returns a function that tells whether an existing service needs a volume on the node. */
 export function neededByServices(store: StoreView, nodeId: string): (name: string) => boolean {

@@ -8,11 +8,11 @@ import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { slotVolumesId, type SlotData, type SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isGlobal, isJob, jobSize, replicasOf } from '../orchestrator/service-mode.ts'
-import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
-import { localMounts } from './task-volumes.ts'
+import { isGlobal, isJob, jobSize, replicasOf } from '../model/service-mode.ts'
+import { meetsConstraintExpressions } from '../model/constraints.ts'
+import { localMounts } from '../model/task-volumes.ts'
 import { isPerSite } from '../../store/specs/site-replicas.ts'
-import { isAtSite, nodesAt, onlySlot } from '../sites/site-slots.ts'
+import { isAtSite, nodesAt, onlySlot } from '../model/site-slots.ts'
 
 /** A plan, or a store on its own. */
 export interface RecordView extends Pick<StoreView, 'get'> {

@@ -12,14 +12,14 @@ import type {
 import type { Task } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy, type StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isGlobal } from '../orchestrator/service-mode.ts'
-import { shouldRun } from '../task-state.ts'
+import { isGlobal } from '../model/service-mode.ts'
+import { shouldRun } from '../model/task-state.ts'
 import { claimsOf, isNewer, reportOf, reportsNamed } from './claims.ts'
 import { withFields } from './copy-records.ts'
 import { allowsNode } from './partners.ts'
-import { ownersOf, usersOf } from './shared-volumes.ts'
-import { isAtSite } from '../sites/site-slots.ts'
-import { isForeignVolume } from '../sites/site-volumes.ts'
+import { ownersOf, usersOf } from '../model/shared-volumes.ts'
+import { isAtSite } from '../model/site-slots.ts'
+import { isForeignVolume } from './site-volumes.ts'
 
 export function locationOn(
   store: StoreView,
@@ -108,7 +108,8 @@ export function findUnclaimed(
   const candidates = eligible.length > 0 ? eligible : reports
   const best = candidates.find((report) => !isUnchangedCopy(report)) ?? candidates[0]
   if (best === undefined) return undefined
-  // Other nodes may be about to report these too, so `required-volumes.ts` chooses among them.
+  // Other nodes may be about to report these too, so `scheduler/required-volumes.ts` chooses among
+  // them.
   const required = requiredVolumes(store, service.spec.TaskTemplate)
   const originals = candidates.filter((report) => report === best || !isUnchangedCopy(report))
   if (originals.every(({ name, state }) => state === 'changed' && required.includes(name)))

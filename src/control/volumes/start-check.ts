@@ -19,7 +19,7 @@ import {
 } from './claims.ts'
 import { globalMismatch } from './global-volumes.ts'
 import { hostnameOf } from './move-text.ts'
-import { driverOptions, formatVolumes, localMounts, volumeNames } from './task-volumes.ts'
+import { driverOptions, formatVolumes, localMounts, volumeNames } from '../model/task-volumes.ts'
 import { policyOf } from './volume-policy.ts'
 import { findSlotData, volumeView } from './volume-records.ts'
 

@@ -10,10 +10,16 @@ import { isTerminal, lacksData, missingVolumesOf, slotKey } from '../../store/ta
 import type { Task } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isGlobal, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
-import { hasStopped, isUsable } from '../orchestrator/slots.ts'
-import { isTrying } from '../standbys/pair-state.ts'
-import { isPending, isStandby, isUnassigned, shouldRun, withoutStandbys } from '../task-state.ts'
+import { isGlobal, replicasOf, serviceMode } from '../model/service-mode.ts'
+import { hasStopped, isUsable } from '../state/slots.ts'
+import { isTrying } from '../state/pair-state.ts'
+import {
+  isPending,
+  isStandby,
+  isUnassigned,
+  shouldRun,
+  withoutStandbys,
+} from '../model/task-state.ts'
 import { claimsOf, reportOf, reportsNamed } from './claims.ts'
 import { DISMISSED_MAX, withFields, writeRecords } from './copy-records.ts'
 import { divergedVolumes, splitPartners } from './data-conflicts.ts'
@@ -21,10 +27,10 @@ import { acceptGlobalLosses, releaseGlobalTasks } from './global-volumes.ts'
 import { nodeReference } from './move-text.ts'
 import { allowsNode, sharersOf } from './partners.ts'
 import { locationOn } from './reported-volumes.ts'
-import { hasStarted } from './task-volumes.ts'
+import { hasStarted } from '../model/task-volumes.ts'
 import { volumeView } from './volume-records.ts'
-import { isAtSite, onlySlot, siteOfSlot } from '../sites/site-slots.ts'
-import { isForeignVolume } from '../sites/site-volumes.ts'
+import { isAtSite, onlySlot, siteOfSlot } from '../model/site-slots.ts'
+import { isForeignVolume } from './site-volumes.ts'
 
 export interface VolumeChoice {
   /** The slots that the choice applies to. If empty, those that are waiting for their data. */

@@ -7,10 +7,10 @@ import { VOLUMES_LABEL, VOLUME_COPY_LABEL } from '../../store/specs/service-labe
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { COPY_AGE_LABEL, FAILOVER_DELAY_LABEL } from '../../store/specs/volume-failover.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isGlobal, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
+import { isGlobal, replicasOf, serviceMode } from '../model/service-mode.ts'
 import { partnersOf } from './partners.ts'
 import { sharingWarnings } from './sharing-warnings.ts'
-import { driverOptions, formatVolumes, localMounts } from './task-volumes.ts'
+import { driverOptions, formatVolumes, localMounts } from '../model/task-volumes.ts'
 import { volumeView } from './volume-records.ts'
 
 /** Returns the labels that make the swarm copy the service's volumes. */

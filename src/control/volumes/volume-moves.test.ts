@@ -9,7 +9,7 @@ import { predict } from '../testing/predict.ts'
 import { volume, withImage, withMounts, withTemplate } from '../testing/specs.ts'
 import { Fixture, HOURLY, MOVE, database } from '../testing/volume-fixture.ts'
 import { recordCopy } from './copy-records.ts'
-import { VERIFY_INTERVAL_MS } from './transfers/volume-loop.ts'
+import { VERIFY_INTERVAL_MS } from '../transfers/volume-loop.ts'
 import { volumeLabelProblem, volumeLabelWarnings } from './volume-labels.ts'
 import { acceptMoves } from './volume-choices.ts'
 

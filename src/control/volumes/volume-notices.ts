@@ -8,7 +8,7 @@ import { compareTaskStates, isTerminal, type Task } from '../../store/tables/tas
 import type { StoreView } from '../../store/view.ts'
 import { ageText, timeText } from './move-text.ts'
 import { isGone } from './reported-volumes.ts'
-import { hasStarted, formatVolumes } from './task-volumes.ts'
+import { hasStarted, formatVolumes } from '../model/task-volumes.ts'
 import { findSlotData, volumeView } from './volume-records.ts'
 import { findPair } from '../../store/specs/standby.ts'
 

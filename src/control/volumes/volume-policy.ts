@@ -5,12 +5,12 @@ import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotData } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
-import { allowedStandbyDelayMs } from '../commands/standby-rules.ts'
-import { isUsable } from '../orchestrator/slots.ts'
+import { allowedStandbyDelayMs } from './standby-rules.ts'
+import { isUsable } from '../state/slots.ts'
 import { startsAfresh } from './claims.ts'
 import { allowsNode, partnersOf, sharersOf, type RecordView } from './partners.ts'
-import { isCopyable } from './task-volumes.ts'
-import { nodesAt } from '../sites/site-slots.ts'
+import { isCopyable } from '../model/task-volumes.ts'
+import { nodesAt } from '../model/site-slots.ts'
 
 const NOWHERE = { nodeId: '', volumes: [] }
 

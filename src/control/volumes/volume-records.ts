@@ -19,10 +19,10 @@ import {
 } from '../../store/tables/slot-volumes.ts'
 import { slotKey, startedVolumesOf, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isJob } from '../orchestrator/service-mode.ts'
-import { isLost } from '../orchestrator/slots.ts'
-import type { Plan } from '../plan.ts'
-import { byAge, isUnassigned, shouldRun, withoutStandbys } from '../task-state.ts'
+import { isJob } from '../model/service-mode.ts'
+import { isLost } from '../state/slots.ts'
+import type { Plan } from '../plan/plan.ts'
+import { byAge, isUnassigned, shouldRun, withoutStandbys } from '../model/task-state.ts'
 import { claimsOf } from './claims.ts'
 import { withFields } from './copy-records.ts'
 import { hasOneSlot, partnersOf, type RecordView } from './partners.ts'
@@ -32,16 +32,16 @@ import {
   onRejoinedNode,
   withReportedCopies,
 } from './reported-volumes.ts'
-import { overlaps } from './shared-volumes.ts'
+import { overlaps } from '../model/shared-volumes.ts'
 import {
   hasPersistentMounts,
   hasStarted,
   persistentMounts,
   localMounts,
   volumeNames,
-} from './task-volumes.ts'
-import { onlySlot } from '../sites/site-slots.ts'
-import { withSiteMark } from '../sites/site-volumes.ts'
+} from '../model/task-volumes.ts'
+import { onlySlot } from '../model/site-slots.ts'
+import { withSiteMark } from './site-volumes.ts'
 
 /**
  * Maximum number of abandoned locations per slot. Once the list is full, each new location replaces

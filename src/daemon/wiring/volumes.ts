@@ -2,7 +2,7 @@
  * Connects this node's volumes to the swarm's rules for node-local data, which are in `control/`.
  */
 import { checkStart, expectsData } from '../../control/volumes/start-check.ts'
-import { localMounts, volumeNames } from '../../control/volumes/task-volumes.ts'
+import { localMounts, volumeNames } from '../../control/model/task-volumes.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { StartGate, type GateComponents } from '../../volumes/start-gate.ts'

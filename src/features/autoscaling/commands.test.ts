@@ -3,7 +3,7 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { ApiFeature } from '../../api/feature.ts'
 import { defined } from '../../base/assert.ts'
-import { replicasOf } from '../../control/orchestrator/service-mode.ts'
+import { replicasOf } from '../../control/model/service-mode.ts'
 import { manager, runInProcess } from '../../cli/testing/skein.ts'
 import { explainAutoscaling } from './explanation.ts'
 

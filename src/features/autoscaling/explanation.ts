@@ -2,7 +2,7 @@
 import type { AutoscalingStatus } from './interfaces.ts'
 import { measurementIntervalMs } from './interval.ts'
 import { autoscaleProblem, baselineOf } from '../../control/commands/autoscale-rules.ts'
-import { autoscalePolicyOf } from '../../control/orchestrator/autoscaled-count.ts'
+import { autoscalePolicyOf } from '../../control/state/autoscaled-count.ts'
 import { requiredRelease } from '../../store/features.ts'
 import type { AutoscalePolicy } from '../../store/specs/autoscale-policy.ts'
 import type { Service } from '../../store/tables/services.ts'

@@ -2,7 +2,7 @@
 import type { AutoscalePolicy } from '../../store/specs/autoscale-policy.ts'
 import { isMetered } from '../../store/specs/node-labels.ts'
 import type { StoreView } from '../../store/view.ts'
-import { shouldRun } from '../../control/task-state.ts'
+import { shouldRun } from '../../control/model/task-state.ts'
 
 const INTERVAL_MS = 15_000
 

@@ -10,7 +10,7 @@ import type { ResourceLoad, ScalingDecision } from '../../store/audit/scaling-de
 import { withinRange, type AutoscalePolicy } from '../../store/specs/autoscale-policy.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { TOLERANCE, baselineOf } from '../../control/commands/autoscale-rules.ts'
-import { replicasOf } from '../../control/orchestrator/service-mode.ts'
+import { replicasOf } from '../../control/model/service-mode.ts'
 import type { Replica } from './task-meter.ts'
 
 /** One step multiplies or divides the count by at most this factor. */

@@ -2,16 +2,16 @@
 import { isDeepStrictEqual } from 'node:util'
 import { identifierFrom } from '../../base/identifiers.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { specsInUse } from '../../control/orchestrator/canaries.ts'
-import { isGlobal } from '../../control/orchestrator/service-mode.ts'
-import { isAtSite } from '../../control/sites/site-slots.ts'
+import { specsInUse } from '../../control/model/canaries.ts'
+import { isGlobal } from '../../control/model/service-mode.ts'
+import { isAtSite } from '../../control/model/site-slots.ts'
 import { claimsOf } from '../../control/volumes/claims.ts'
 import {
   driverOptions,
   hasStarted,
   localMounts,
   volumeNames,
-} from '../../control/volumes/task-volumes.ts'
+} from '../../control/model/task-volumes.ts'
 import { backupLabelsOf, findBackupSecret } from '../../store/backup-secrets.ts'
 import { features } from '../../store/features.ts'
 import { BACKUP_KEY_LABEL, backupSchedule } from '../../store/specs/backup-labels.ts'

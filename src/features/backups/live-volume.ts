@@ -1,6 +1,6 @@
 /** Checks that a volume on this node holds its service's current data. The store may lag behind. */
 import { SwarmError } from '../../base/errors.ts'
-import { shouldRun } from '../../control/task-state.ts'
+import { shouldRun } from '../../control/model/task-state.ts'
 import { claimsOf, findMismatch, mismatchText } from '../../control/volumes/claims.ts'
 import { isExternalVolume, type Volume } from '../../store/specs/local-volume.ts'
 import type { Backup } from '../../store/tables/backups.ts'

@@ -3,7 +3,7 @@
  * this needs neither the node that should have made them nor a leader.
  */
 import { wallTimeText } from '../../base/clock.ts'
-import { formatVolumes } from '../../control/volumes/task-volumes.ts'
+import { formatVolumes } from '../../control/model/task-volumes.ts'
 import { SWARM_STATE, type Backup } from '../../store/tables/backups.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { TracedProblem } from '../../api/problems/traced-problems.ts'

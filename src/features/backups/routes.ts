@@ -5,7 +5,7 @@
 import { Readable } from 'node:stream'
 import type * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
-import { localMounts } from '../../control/volumes/task-volumes.ts'
+import { localMounts } from '../../control/model/task-volumes.ts'
 import { parseResticSettings } from '../../formats/restic-settings.ts'
 import { backupLabelsOf, findBackupSecret } from '../../store/backup-secrets.ts'
 import { siteOf } from '../../store/specs/node-labels.ts'

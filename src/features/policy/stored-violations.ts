@@ -1,5 +1,5 @@
 /** Finds the violations of a service that the replica alone shows, for `skein status`. */
-import { specsInUse } from '../../control/orchestrator/canaries.ts'
+import { specsInUse } from '../../control/model/canaries.ts'
 import { tryParseReference } from '../../image/oci/reference.ts'
 import { mergeViolations } from '../../policy/admission/outcome.ts'
 import { ruleFor } from '../../policy/admission/rules.ts'

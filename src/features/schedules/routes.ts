@@ -1,6 +1,6 @@
 /** The route that runs a job. */
 import { runJob } from '../../control/commands/job-commands.ts'
-import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
+import { isJob, iterationOf } from '../../control/model/service-mode.ts'
 import { requireWriter } from '../../api/access/manager.ts'
 import { serviceAdmission } from '../../api/admission/gates.ts'
 import { json } from '../../http/reply.ts'

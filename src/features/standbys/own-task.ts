@@ -1,6 +1,6 @@
 import { SwarmError } from '../../base/errors.ts'
 import { nameList } from '../../base/wording.ts'
-import { shouldRun } from '../../control/task-state.ts'
+import { shouldRun } from '../../control/model/task-state.ts'
 import { compareTaskStates, isTerminal, slotKey, type Task } from '../../store/tables/tasks.ts'
 import { hasFullName, slotName } from '../../store/task-names.ts'
 

@@ -4,7 +4,7 @@ import { SwarmError } from '../../base/errors.ts'
 import type { EventSink } from '../../base/event-log.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { byName } from '../../base/wording.ts'
-import { shouldRun } from '../../control/task-state.ts'
+import { shouldRun } from '../../control/model/task-state.ts'
 import { hostnameOf } from '../../control/volumes/move-text.ts'
 import { SITE_LABEL } from '../../store/specs/node-labels.ts'
 import {

@@ -3,7 +3,7 @@ import * as z from 'zod'
 import { delay } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
-import { formatVolumes } from '../../control/volumes/task-volumes.ts'
+import { formatVolumes } from '../../control/model/task-volumes.ts'
 import {
   acceptMoves,
   chooseVolumes,

@@ -9,7 +9,7 @@
 import { hash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import { writeFileDurably } from '../../base/durable-file.ts'
-import { canonicalTemplate } from '../../control/orchestrator/task-template.ts'
+import { canonicalTemplate } from '../../control/model/task-template.ts'
 import { removeDurably } from '../../host/files/durable-directory.ts'
 import { admissionRules, admittedPath, readAdmitted } from '../../policy/admission/admitted-file.ts'
 import type { Admission, AdmittedFile } from '../../policy/admission/admitted-file.ts'

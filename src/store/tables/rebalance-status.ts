@@ -2,7 +2,7 @@
 import { fields, identifier, listOf, maybe, natural, text } from '../transactions/shape.ts'
 
 /** The replacement of a replica's task by a task on another node. */
-export interface ReplicaMove {
+export interface RebalanceEntry {
   readonly slot: number
   readonly fromNodeId: string
   readonly toNodeId: string
@@ -19,7 +19,7 @@ export interface RebalanceStatus {
   readonly completedAt?: string
   readonly message: string
   /** The moves in progress and the most recent finished ones, oldest first. */
-  readonly moves: readonly ReplicaMove[]
+  readonly moves: readonly RebalanceEntry[]
   /** Number of moves that have succeeded, including those that `moves` no longer lists. */
   readonly moved: number
   readonly failed: number

@@ -43,7 +43,7 @@ export interface SavedVolumes {
 
 const CANARY_STATES = ['updating', 'waiting', 'offline', 'unmatched'] as const
 
-/** The first phase of an update (`control/orchestrator/canary-phase.ts`). */
+/** The first phase of an update (`control/services/canary-phase.ts`). */
 export interface CanaryPhase {
   /** Only `waiting` means that all canaries are running. */
   readonly state: (typeof CANARY_STATES)[number]

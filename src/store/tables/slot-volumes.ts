@@ -1,7 +1,7 @@
 /**
  * The table of slot volumes: which node-local volumes each slot of a replicated service claims, and
  * on which node. What the nodes really have is in `volumes.ts`. The leader writes a record when a
- * task with such a volume starts (`control/volumes/record-starts.ts`). Like the volumes, a record
+ * task with such a volume starts (`control/services/record-starts.ts`). Like the volumes, a record
  * outlives its tasks, its slot and its service. It also lists the copies that a failover may use,
  * and the state of a move.
  */
@@ -63,7 +63,7 @@ export interface EarlierVolume extends Pick<VolumeClaim, 'name' | 'version'> {
 
 const MOVE_PHASES = ['blocked', 'first-copy', 'final-copy', 'checking', 'checked'] as const
 
-/** A slot's way to another node. `control/volumes/move-planner.ts` describes the phases. */
+/** A slot's way to another node. `control/planner/move-planner.ts` describes the phases. */
 export interface VolumeMove {
   readonly phase: (typeof MOVE_PHASES)[number]
   /** Empty while the move is blocked. */

@@ -2,8 +2,8 @@
 import type { SlotVolumes } from '../../../store/tables/slot-volumes.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
-import { isOnTrial } from '../../orchestrator/canaries.ts'
-import { isStandby, shouldRun } from '../../task-state.ts'
+import { isOnTrial } from '../../model/canaries.ts'
+import { isStandby, shouldRun } from '../../model/task-state.ts'
 import type { World } from './world.ts'
 
 /** Whether each feature is at work when `task` is first reported to be running. */

@@ -5,8 +5,8 @@
 import { canaryConstraint } from '../../../store/specs/canary-labels.ts'
 import type { Service } from '../../../store/tables/services.ts'
 import { slotKey, type Task } from '../../../store/tables/tasks.ts'
-import { isCanaryNode, isOnTrial } from '../../orchestrator/canaries.ts'
-import { isPlaced, isStandby, shouldRun } from '../../task-state.ts'
+import { isCanaryNode, isOnTrial } from '../../model/canaries.ts'
+import { isPlaced, isStandby, shouldRun } from '../../model/task-state.ts'
 import type { World } from './world.ts'
 
 export function watchCanaries(world: World): void {

@@ -9,9 +9,9 @@ import type { Service } from '../../../store/tables/services.ts'
 import { slotVolumesId, type SlotVolumes } from '../../../store/tables/slot-volumes.ts'
 import { holdsResources, type Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
-import { specsInUse } from '../../orchestrator/canaries.ts'
-import { meetsConstraintExpressions } from '../../scheduler/constraints.ts'
-import { isStandby, isUnassigned } from '../../task-state.ts'
+import { specsInUse } from '../../model/canaries.ts'
+import { meetsConstraintExpressions } from '../../model/constraints.ts'
+import { isStandby, isUnassigned } from '../../model/task-state.ts'
 
 const MACVLAN_ADDRESSES = 5
 /** A node's subnet has 29 addresses, and those of tasks that have just ended are used last. */

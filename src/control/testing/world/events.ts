@@ -16,9 +16,9 @@ import { removeNode, removeService, updateService } from '../../commands/command
 import { runJob } from '../../commands/job-commands.ts'
 import { createNetwork } from '../../commands/network-commands.ts'
 import { cancelRebalance, requestRebalance } from '../../commands/rebalance-commands.ts'
-import { isJob, serviceMode } from '../../orchestrator/service-mode.ts'
+import { isJob, serviceMode } from '../../model/service-mode.ts'
 import { acceptMoves, chooseVolumes } from '../../volumes/volume-choices.ts'
-import { byAge, shouldRun } from '../../task-state.ts'
+import { byAge, shouldRun } from '../../model/task-state.ts'
 import { withImage, withTemplate } from '../specs.ts'
 import {
   DEVICE,

@@ -1,7 +1,7 @@
 /** Draws and runs a random world (docs/internals/testing.md). Every run of it is the same. */
 import * as fc from 'fast-check'
 import { LATEST_FORMAT } from '../../../store/format.ts'
-import { RETURN_GRACE_MS } from '../../returning-nodes.ts'
+import { RETURN_GRACE_MS } from '../../volumes/returning-nodes.ts'
 import { RETIRE_AFTER_MS } from '../../slot/pair-facts.ts'
 import { FakeSwarm } from '../fake-swarm.ts'
 import { watchHandovers } from '../handover-oracle.ts'

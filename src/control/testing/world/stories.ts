@@ -7,6 +7,7 @@ import type { Deployment } from './deployments.ts'
 import type { Event } from './events.ts'
 
 const NAME = 'guest'
+const PAIR = { labels: ['skein.standby=5s'], avoids: 'n0' }
 
 function story(deployment: Omit<Deployment, 'name'>, ...events: Event[]): Event[] {
   const start: Event = ['deploy', { name: NAME, onFailure: 'pause', ...deployment }]
@@ -45,6 +46,19 @@ const STORIES: Readonly<Record<string, Event[]>> = {
     ['plug devices in'],
     ...story({ awaitsDevice: true }, ['unplug device', NAME], ['wait', 20_000]),
   ],
+  'a standby is rejected': [
+    ['pause', 'n1'],
+    ...story(PAIR, ['break', 'n1'], ['activate', 'n1'], ['wait', 45_000]),
+  ],
+  'a pair swaps twice while it is offline': story(
+    PAIR,
+    ['cut uplink', NAME],
+    ['swap power'],
+    ['wait', 20_000],
+    ['swap power'],
+    ['wait', 20_000],
+    ['heal'],
+  ),
   'a service is restored from a backup': story({ mode: 'global', isRestored: true }),
 }
 

@@ -1,6 +1,6 @@
 /** Works out which platforms an image needs in order to run on a swarm's nodes. */
 import type { NodeJson } from '../../../api/nodes/node-json.ts'
-import { meetsConstraintExpressions } from '../../../control/scheduler/constraints.ts'
+import { meetsConstraintExpressions } from '../../../control/model/constraints.ts'
 import { formatPlatform, normalisePlatform } from '../../../image/oci/platform.ts'
 
 /** Converts a kernel's name for an architecture, such as `x86_64` or `armv7l`. */

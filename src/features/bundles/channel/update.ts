@@ -17,7 +17,7 @@ import type {
   ChannelUpdate,
   UpdatePhase,
 } from '../../../store/tables/channels.ts'
-import { shouldRun } from '../../../control/task-state.ts'
+import { shouldRun } from '../../../control/model/task-state.ts'
 import type { Action } from '../../../store/transactions/transaction.ts'
 import { deployBundle, importBundle, needsDeployment } from '../application.ts'
 import type { BundlePlan } from '../plan.ts'

@@ -4,7 +4,7 @@ import { statusReport } from '../../../api/problems/list-problems.ts'
 import { PROBLEM_KINDS, isSiteProblem, withIncluded } from '../../../api/problems/problem.ts'
 import type { Problem } from '../../../api/problems/problem.ts'
 import { serviceCounts } from '../../../control/commands/commands.ts'
-import { isJob } from '../../../control/orchestrator/service-mode.ts'
+import { isJob } from '../../../control/model/service-mode.ts'
 import {
   TASK_STATES,
   compareTaskStates,

@@ -7,7 +7,7 @@ import { SwarmError } from '../../../base/errors.ts'
 import type { Logger } from '../../../base/log.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import type { SwarmMember } from '../../../cluster/member.ts'
-import type { NodeChecks, TaskQuery, VolumeUse } from '../../../control/node-checks.ts'
+import type { NodeChecks, TaskQuery, VolumeUse } from '../../../control/transfers/node-checks.ts'
 import type { Images } from '../../../image/interfaces.ts'
 import { admissionRules } from '../../../policy/admission/admitted-file.ts'
 import { foreseenRefusal } from '../../../policy/admission/foreseen-refusal.ts'
@@ -26,7 +26,7 @@ import {
   type Verdict,
 } from './check-messages.ts'
 import { parseBody } from '../../../base/mesh-method.ts'
-import { sourceOfSlot } from '../../../control/orchestrator/earlier-spec.ts'
+import { sourceOfSlot } from '../../../control/state/earlier-spec.ts'
 
 interface Components {
   readonly member: SwarmMember

@@ -18,8 +18,8 @@ import type { VolumeStore } from '../../../volumes/volume-store.ts'
 import type { AdmissionHook } from '../../../node/admission/admission-hook.ts'
 import { type CheckRequest, CONTAINERS_MAX, trialTask } from './check-messages.ts'
 import type { Verdict, TaskRequest } from './check-messages.ts'
-import type { VolumeUse } from '../../../control/node-checks.ts'
-import { sourceOfSlot } from '../../../control/orchestrator/earlier-spec.ts'
+import type { VolumeUse } from '../../../control/transfers/node-checks.ts'
+import { sourceOfSlot } from '../../../control/state/earlier-spec.ts'
 
 export interface CheckServerComponents {
   readonly member: Pick<SwarmMember, 'nodeId' | 'store' | 'mountsOf' | 'credentialsOf'>

@@ -1,0 +1,90 @@
+/**
+ * The work on one service. A pass reconciles only the slots that have changed.
+ * Decisions about the service as a whole, such as scaling, rely on a summary of the other slots.
+ */
+import { setMember } from '../../base/set-member.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { Slot, SlotKey } from '../model/slot-index.ts'
+import type { Observations } from './observations.ts'
+import type { Plan } from './plan.ts'
+import type { UpdateProgress } from './update-progress.ts'
+
+/** A service and the state needed to plan it. */
+export interface ServiceContext {
+  readonly plan: Plan
+  readonly service: Service
+  readonly observations: Observations
+}
+
+/** One service in one pass. */
+export interface ServiceWork extends ServiceContext {
+  /** The slots to reconcile, including those that no longer have, or do not yet have, any tasks. */
+  readonly slotKeys: ReadonlySet<SlotKey>
+  readonly summary: ServiceSummary
+}
+
+/**
+ * What earlier passes found out about a service's slots. Each slot's entry is rewritten when the
+ * slot changes. When the service changes, the summary is dropped and all slots are planned again.
+ */
+export class ServiceSummary {
+  /** The slots that need no new task. */
+  readonly occupied = new SlotNumbers()
+  /** The slots of a job that have started and not finished. */
+  readonly active = new Set<SlotKey>()
+  /** The slots that a scale-down has chosen but could not fit in a plan. */
+  surplus: readonly SlotKey[] = []
+  /** The sites whose nodes have changed since slots were last bound. Undefined stands for all. */
+  changedSites: Set<string> | undefined
+  /** The sites that may have empty slots to fill. */
+  readonly countedSites = new Set<string>()
+  /** Exists only while tasks are being updated. */
+  update: UpdateProgress | undefined
+}
+
+/** A set of slots that finds the gaps between the numbered ones quickly. */
+class SlotNumbers {
+  /** By slot number. This takes a fraction of the time and memory of a set. */
+  readonly #isMember: boolean[] = []
+  #numbered = 0
+  readonly #nodeIds = new Set<string>()
+  /** All lower numbers are in the set. */
+  #firstGap = 1
+
+  get size(): number {
+    return this.#numbered + this.#nodeIds.size
+  }
+
+  has(key: SlotKey): boolean {
+    return typeof key === 'string' ? this.#nodeIds.has(key) : this.#isMember[key] === true
+  }
+
+  set(key: SlotKey, isMember: boolean): void {
+    if (typeof key === 'string') setMember(this.#nodeIds, key, isMember)
+    else if (this.has(key) !== isMember) {
+      this.#isMember[key] = isMember
+      this.#numbered += isMember ? 1 : -1
+      if (!isMember && key < this.#firstGap) this.#firstGap = key
+    }
+  }
+
+  /** Returns the lowest `count` numbers that are not in the set, in ascending order. */
+  gaps(count: number): number[] {
+    while (this.has(this.#firstGap)) this.#firstGap += 1
+    const gaps: number[] = []
+    for (let number = this.#firstGap; gaps.length < count; number += 1) {
+      if (!this.has(number)) gaps.push(number)
+    }
+    return gaps
+  }
+}
+
+/** Returns the changed slots that have tasks, as they are in the plan. */
+export function changedSlots({ plan, service, slotKeys }: ServiceWork): Slot[] {
+  const slots: Slot[] = []
+  for (const key of slotKeys) {
+    const slot = plan.slots.get(service.id, key)
+    if (slot !== undefined) slots.push(slot)
+  }
+  return slots
+}

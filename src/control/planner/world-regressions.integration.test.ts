@@ -1,0 +1,523 @@
+/* The random worlds that have revealed a bug. `random-world.integration.test.ts` draws new ones. */
+import test from 'ava'
+import { FIRST_FORMAT } from '../../store/format.ts'
+import type { Deployment } from '../testing/world/deployments.ts'
+import type { Event } from '../testing/world/events.ts'
+import { runScenario, type Scenario } from '../testing/world/scenario.ts'
+
+const PIN = 'skein.volumes=pin'
+const MOVE = 'skein.volumes=move'
+const COPY = 'skein.volumes.copy=*/10 * * * * *'
+const PER_SITE = 'skein.replicas-per-site=1'
+const CANARIES_AT_A = 'skein.update.first=node.labels.skein.site==a'
+const NO_DOWNLOAD = 'skein.download-first=off'
+const PER_SLOT = 'c-{{.Task.Slot}}'
+
+function web(fields: Partial<Deployment> = {}): Event {
+  return ['deploy', { name: 'web', order: 'start-first', ...fields }]
+}
+
+function withData(name: string, labels: string[], fields: Partial<Deployment> = {}): Event {
+  const mode = name === 'dump' ? 'job' : 'replicated'
+  return ['deploy', { name, mode, labels, volume: 'a', ...fields }]
+}
+
+function wait(durationMs: number): Event {
+  return ['wait', durationMs]
+}
+
+/** Runs the events on three workers, and keeps tasks off the leader's node. */
+function onWorkers(...events: Event[]): Scenario {
+  return { sites: '---', events: [['pause', 'n0'], ...events] }
+}
+
+/** Runs the events on a database that fills `n1`, and whose standby fills `n2`. */
+function onPair(healing: [number, number], ...events: Event[]): Scenario {
+  const db = withData('db', ['skein.standby=5s'], { reserves: 'processors' })
+  return { ...onWorkers(db, wait(10_000), ...events), seed: 956, healing }
+}
+
+const REGRESSIONS: Readonly<Record<string, Scenario>> = {
+  'an update begins while the first task on a volume is starting': {
+    latencyMs: 7,
+    events: [web({ volume: PER_SLOT }), ['reject plan'], ['update', 'web']],
+  },
+  'an update begins just before the former primary wins a contest': {
+    sites: 'aabb',
+    events: [
+      withData('db', ['skein.standby=5s', PER_SITE]),
+      wait(600),
+      ['split pair'],
+      ['update', 'db'],
+    ],
+  },
+  'a broken node leaves while it holds the lease of a task that shares its volume': {
+    sites: 'aabb',
+    events: [
+      withData('db', [PER_SITE, 'skein.partition=single:15s']),
+      withData('app', [PER_SITE]),
+      wait(12_000),
+      ['break', 'n1'],
+      ['leave', 'n1'],
+      wait(300),
+    ],
+  },
+  'a task is evicted in a pass that is too small to record its volume': {
+    latencyMs: 35,
+    events: [
+      ['shrink passes'],
+      web({ name: 'app', replicas: 2 }),
+      web({ volume: PER_SLOT }),
+      ['exclude', 'n0'],
+      ['election'],
+      wait(40),
+      ['spread', 'app'],
+      ['stop restarting', 'n0'],
+      ['exclude', 'n1'],
+      ['update', 'web'],
+    ],
+  },
+  'an update begins while a task waits for its restart on a full node': {
+    format: FIRST_FORMAT,
+    events: [
+      web({ replicas: 5, maxPerNode: 1 }),
+      ['stop restarting', 'n2'],
+      wait(60),
+      ['kill', 'web', 2],
+      ['reject plan'],
+      ['reject plan'],
+      ['update', 'web'],
+    ],
+  },
+  'a restart races with an update that stops the same task': {
+    format: FIRST_FORMAT,
+    latencyMs: 35,
+    events: [
+      web({ replicas: 5, maxPerNode: 2, order: 'stop-first' }),
+      ['stop restarting', 'n1'],
+      ['update', 'web'],
+      ['election'],
+      wait(300),
+      ['drain', 'n0'],
+      wait(12_000),
+      ['kill', 'web', 1],
+      ['reject plan'],
+      ['update', 'web'],
+    ],
+  },
+  'a task restarts on a node whose capacity the leader is about to reassign': {
+    format: FIRST_FORMAT,
+    latencyMs: 7,
+    events: [
+      web({ replicas: 4, maxPerNode: 1 }),
+      ['update', 'web'],
+      ['scale', 'web', 5],
+      ['stop restarting', 'n0'],
+      ['kill', 'web'],
+      ['lose response'],
+      ['scale', 'web', 4],
+      ['scale', 'web', 5],
+      ['update', 'web'],
+    ],
+  },
+  'a node is drained while the first task on a pinned volume is starting': {
+    latencyMs: 35,
+    events: [web({ volume: PER_SLOT, labels: [PIN] }), wait(20), ['drain', 'n0'], ['reject plan']],
+  },
+  'a drain ends while the replacement of a starting task is being proposed': {
+    latencyMs: 35,
+    events: [
+      web({ volume: PER_SLOT }),
+      wait(20),
+      ['drain', 'n0'],
+      ['activate', 'n0'],
+      ['reject plan'],
+    ],
+  },
+  'a node returns while an update is held up in another slot': onWorkers(
+    withData('dump', [PIN]),
+    withData('app', [MOVE], { replicas: 2 }),
+    wait(400),
+    ['replace disk', 'n2'],
+    ['cut off', 'n1'],
+    wait(12_000),
+    ['update', 'app'],
+  ),
+  'a job with its own volume is created again next to a service that was scaled down': onWorkers(
+    withData('db', [], { replicas: 2 }),
+    withData('dump', [PIN]),
+    wait(400),
+    withData('db', [MOVE, COPY], { replicas: 0 }),
+    ['recreate', 'dump'],
+  ),
+  'a pin is rolled back in while the task is failing over': onWorkers(
+    withData('dump', [MOVE]),
+    withData('db', [PIN], { volume: PER_SLOT, replicas: 0 }),
+    withData('db', [COPY], { volume: 'b' }),
+    wait(400),
+    ['replace disk', 'n2'],
+    ['drain', 'n2'],
+    ['cut off', 'n1'],
+    ['rollback', 'db'],
+  ),
+  'a copy goes to the node whose abandoned data was lost': onWorkers(
+    withData('db', [], { volume: PER_SLOT }),
+    withData('app', [COPY, 'skein.partition=single:15s'], { replicas: 2 }),
+    wait(400),
+    ['heal'],
+    ['replace disk', 'n3'],
+    ['drain', 'n2'],
+    withData('db', []),
+    ['update', 'db'],
+    ['rejoin', 'n3'],
+    ['drain', 0],
+    ['drain', 0],
+    ['drain', 0],
+    ['update', 'db'],
+  ),
+  'a version that was rolled back is followed by another canary phase': {
+    sites: '-aabb',
+    latencyMs: 35,
+    events: [
+      web({
+        replicas: 6,
+        order: 'stop-first',
+        labels: ['skein.update.first=node.labels.skein.site==a', 'skein.download-first=off'],
+      }),
+      wait(2_000),
+      ['update', 'web'],
+      wait(300),
+      ['reject plan'],
+      ['rollback', 'web'],
+      ['update badly', 'web', 2],
+      ['drain', 'n3'],
+      wait(300),
+    ],
+  },
+  "a pair's label is removed during an outage": onPair(
+    [1, 3_000],
+    ['cut off', 'n2'],
+    wait(3_000),
+    ['swap power'],
+    wait(40_000),
+    withData('db', [MOVE], { reserves: 'processors' }),
+    wait(12_000),
+  ),
+  "a pair's slot is removed during an outage": onPair(
+    [2, 40_000],
+    ['cut uplink', 'n1'],
+    wait(20_000),
+    ['scale', 'db', 0],
+    wait(40_000),
+    ['unplug', 'n1'],
+    wait(15_000),
+    ['heal'],
+    wait(20_000),
+    ['scale', 'db', 1],
+  ),
+  'the old primary returns first, and is evicted': onPair(
+    [0, 40_000],
+    ['cut uplink', 'n1'],
+    wait(12_000),
+    ['split', 'n2'],
+    wait(3_000),
+    ['exclude', 'n1'],
+    wait(7_000),
+  ),
+  'a standby takes over on a node that has just been excluded': onPair(
+    [1, 3_000],
+    ['swap power'],
+    wait(20_000),
+    ['swap power'],
+    wait(1_000),
+    ['exclude', 'n1'],
+    wait(40_000),
+  ),
+  "a primary's last writes are lost with its disk": onPair(
+    [0, 0],
+    wait(40_000),
+    ['replace disk', 'n1'],
+    wait(20_000),
+  ),
+  "a node's site changes again while the plan for the first change is in flight": {
+    sites: 'aabbc',
+    latencyMs: 35,
+    events: [
+      web({ labels: ['skein.replicas-per-site=2'] }),
+      withData('db', [PER_SITE]),
+      withData('dump', [PER_SITE]),
+      wait(300),
+      ['change site', 'n3', 2],
+      ['cut off', 'n1'],
+      ['change site', 'n3', 1],
+    ],
+  },
+  'a per-site service is created again before its volume records have been released': {
+    sites: 'abc',
+    events: [
+      withData('db', [PER_SITE]),
+      wait(400),
+      ['change site', 'n1', 3],
+      wait(400),
+      ['shrink passes', 2],
+      wait(400),
+      ['recreate', 'db'],
+    ],
+  },
+  'an update is replaced while it has a replica down': {
+    events: [
+      web({ replicas: 3, order: 'stop-first', labels: ['skein.download-first=off'] }),
+      wait(400),
+      ['update', 'web'],
+      wait(60),
+      ['update', 'web'],
+    ],
+  },
+  'a volume is reported late to a service whose only slot is not the first': {
+    sites: 'aabbc',
+    lagMs: 4_000,
+    seed: 878_012,
+    events: [
+      ['deploy', { name: 'db' }],
+      wait(12_000),
+      withData('db', [PER_SITE], { avoids: 'n1', volume: 'b' }),
+      wait(12_000),
+      withData('db', []),
+    ],
+  },
+  'a drain moves the data of an unused slot to a site': {
+    sites: '-a',
+    events: [
+      ['pause', 'n0'],
+      ['pause', 'n2'],
+      withData('db', []),
+      wait(600),
+      ['activate', 'n2'],
+      withData('db', [PER_SITE, MOVE], { volume: 'b' }),
+      wait(600),
+      ['drain', 'n1'],
+      wait(12_000),
+    ],
+  },
+  "another site's volume disappears from the only node that a slot can use": {
+    sites: 'a',
+    events: [
+      withData('db', [PER_SITE]),
+      wait(400),
+      ['change site', 'n1'],
+      wait(400),
+      ['replace disk', 'n1'],
+    ],
+  },
+  "a standby takes over after its primary's node has changed sites": {
+    sites: 'aa',
+    events: [
+      withData('db', ['skein.standby=on', PER_SITE], { volume: PER_SLOT }),
+      ['cut off', 'n2'],
+      wait(20_000),
+      ['heal'],
+      ['change site', 'n1', 2],
+      ['power off', 'n1'],
+      wait(70_000),
+    ],
+  },
+  "a job's task completes on a node that was cut off, while its successor is running": {
+    events: [
+      ['pause', 'n0'],
+      withData('dump', []),
+      wait(400),
+      ['cut off', 'n1'],
+      ['kill', 'dump'],
+      wait(12_000),
+    ],
+  },
+  'a service stops mounting a volume that another one copies': {
+    events: [withData('db', []), withData('app', [COPY]), wait(600), ['deploy', { name: 'db' }]],
+  },
+  'a pair ends while only its failing standby has the data': {
+    sites: 'aaabb',
+    seed: 404_672,
+    latencyMs: 7,
+    events: [
+      ['pause', 'n0'],
+      withData('db', ['skein.standby=5s', 'skein.update.first=node.id==n1'], { volume: 'd' }),
+      ['drain', 19],
+      ['update badly', 'db'],
+      ['heal'],
+      withData('app', [], { replicas: 3 }),
+      ['promote', 'db'],
+      ['replace disk', 17],
+      wait(70_000),
+      ['rejoin', 3],
+      ['replace disk', 21],
+      wait(70_000),
+      ['scale', 'db', 0],
+    ],
+  },
+  'a service is updated while one of its replicas lacks an address': {
+    events: [
+      web({ replicas: 6, order: 'stop-first', labels: ['skein.download-first=off'] }),
+      ['connect', 'web', 1],
+      wait(20_000),
+      ['update', 'web'],
+    ],
+  },
+  "an update's constraints exclude the only canary node, which has data that may move": {
+    events: [
+      ['pause', 'n0'],
+      withData('db', [MOVE]),
+      wait(400),
+      withData('db', [MOVE, 'skein.update.first=node.id==n1'], { avoids: 'n1' }),
+      wait(3_000),
+    ],
+  },
+  'a node with the data of an unused slot joins a site': {
+    sites: 'a',
+    events: [
+      withData('db', []),
+      wait(400),
+      withData('db', [PER_SITE]),
+      wait(400),
+      ['change site', 'n0', 1],
+    ],
+  },
+  'new constraints exclude the node of a replica that is waiting for its update': {
+    events: [
+      ['deploy', { name: 'web', replicas: 3 }],
+      wait(400),
+      ['deploy', { name: 'web', replicas: 3, avoids: 'n2', volume: 'a' }],
+    ],
+  },
+  'a blocked drain is cancelled during an update': {
+    sites: 'a',
+    events: [
+      ['pause', 'n0'],
+      ['deploy', { name: 'db', replicas: 2, labels: ['skein.volumes=move'], volume: 'd' }],
+      ['wait', 1_000],
+      ['update', 'db'],
+      ['drain', 'n1'],
+      ['wait', 1_000],
+      ['activate', 'n1'],
+    ],
+  },
+  'a change of placement supersedes an update': {
+    sites: 'aabb',
+    events: [
+      ['deploy', { name: 'web', replicas: 3 }],
+      ['wait', 5_000],
+      ['update', 'web'],
+      ['spread', 'web'],
+    ],
+  },
+  'a canary loses its node while it is being replaced': {
+    sites: 'aaa',
+    events: [
+      ['pause', 'n0'],
+      ['deploy', { name: 'app', replicas: 4, labels: [CANARIES_AT_A, NO_DOWNLOAD] }],
+      ['wait', 600],
+      ['cut off', 'n3'],
+      ['update', 'app'],
+      ['wait', 70_000],
+    ],
+  },
+  'a second update follows one that excludes a node': {
+    sites: 'aaabb',
+    events: [
+      ['deploy', { name: 'app', labels: [PER_SITE], avoids: 'n1' }],
+      ['deploy', { name: 'app', order: 'start-first', avoids: 'n2' }],
+      ['update', 'app'],
+    ],
+  },
+  'a drain follows a contested takeover': {
+    sites: 'aabb',
+    seed: 76_100,
+    lagMs: 4_000,
+    healing: [2, 40_000],
+    events: [
+      ['pause', 'n0'],
+      [
+        'deploy',
+        {
+          name: 'db',
+          order: 'start-first',
+          labels: [CANARIES_AT_A, PER_SITE, 'skein.volumes.max-copy-age=1m', 'skein.rebalance=on'],
+        },
+      ],
+      [
+        'deploy',
+        {
+          name: 'web',
+          labels: ['skein.standby=5s', 'skein.volumes.max-copy-age=1m', 'skein.rebalance=on'],
+          volume: 'b',
+        },
+      ],
+      [
+        'deploy',
+        {
+          name: 'app',
+          labels: [
+            PER_SITE,
+            'skein.volumes=move',
+            'skein.partition=single:5s',
+            'skein.update.first=node.id==n1',
+            'skein.standby=5s',
+            'skein.volumes.copy=*/20 * * * * *',
+            'skein.schedule.after=db',
+          ],
+          volume: 'a',
+        },
+      ],
+      ['cut off', 20, 6],
+      ['wait', 600],
+      ['split', 14, 6],
+      ['stop restarting', 15, 0],
+      ['kill', 7, 12],
+      ['reserve', 13, 16],
+      ['wait', 20_000],
+      ['heal'],
+      ['split pair', 2],
+      ['drain', 5, 5],
+      ['swap power', 12],
+      ['wait', 20_000],
+      ['swap power', 16],
+      ['wait', 70_000],
+    ],
+  },
+  'a takeover leaves a primary whose host port another task has taken': {
+    sites: 'aabb',
+    seed: 598_795,
+    events: [
+      ['deploy', { name: 'db', labels: [PER_SITE, 'skein.standby=5s'], volume: 'd' }],
+      ['deploy', { name: 'dump', labels: [PER_SITE], volume: 'd', mode: 'job' }],
+      ['deploy', { name: 'web', replicas: 2, volume: 'a' }],
+      ['split pair', 0],
+      ['exclude', 3],
+      [
+        'deploy',
+        {
+          name: 'db',
+          reserves: 'host port',
+          labels: [
+            'skein.partition=single:5s',
+            'skein.replicas-per-site=2',
+            'skein.volumes=pin',
+            'skein.download-first=off',
+          ],
+          volume: 'c-{{.Task.Slot}}',
+        },
+      ],
+      ['wait', 600],
+      ['drain', 7],
+      ['wait', 20_000],
+    ],
+  },
+}
+
+for (const [title, scenario] of Object.entries(REGRESSIONS)) {
+  test(`the invariants hold when ${title}`, async (t) => {
+    await t.notThrowsAsync(runScenario(scenario))
+    // A world that failed in an older format also runs in the latest one.
+    const { format, ...latest } = scenario
+    if (format !== undefined) await t.notThrowsAsync(runScenario(latest))
+  })
+}
