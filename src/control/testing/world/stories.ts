@@ -50,8 +50,10 @@ const STORIES: Readonly<Record<string, Event[]>> = {
     ['pause', 'n1'],
     ...story(PAIR, ['break', 'n1'], ['activate', 'n1'], ['wait', 45_000]),
   ],
-  'a pair swaps twice while it is offline': story(
-    PAIR,
+  'a pair gets a new delay, and swaps twice while it is offline': story(
+    { ...PAIR, labels: ['skein.standby=on'] },
+    ['deploy', { name: NAME, ...PAIR }],
+    ['wait', 600],
     ['cut uplink', NAME],
     ['swap power'],
     ['wait', 20_000],
