@@ -3,7 +3,11 @@
  * (`facts.ts`). It returns undefined if it does not apply, and otherwise a step (`decision.ts`).
  *
  * The first rule that changes something or holds the slot wins, and the slot is then decided again.
- * A rule that waits for a time lets the later rules act meanwhile.
+ * A rule that waits for a time lets the later rules act meanwhile, unless it uses `holdUntil`.
+ *
+ * A task is *lost* if its node is drained, down or removed. It then has the role `moving` while its
+ * volumes are first copied, `draining` while its successor is prepared, `unreachable` if it may
+ * still be running on a node that is down, and otherwise `lost`.
  */
 import { isInterrupted, isUnenforceable, shouldRestart } from '../../store/specs/restart-policy.ts'
 import { primaryIn } from '../../store/specs/standby.ts'
@@ -235,7 +239,7 @@ export const RULES: Rules<SlotFacts> = {
 
   /**
    * A global task stops if its node is drained or no longer meets the constraints. If the node is
-   * down, the task stays, and is never replaced elsewhere.
+   * down, the task stays. No later rule applies in either case, so it is never replaced elsewhere.
    */
   'leave-node'(slot) {
     if (slot.ownNode?.isEligible !== false) return undefined
@@ -299,7 +303,10 @@ export const RULES: Rules<SlotFacts> = {
     return waitUntil(slot, readyAtMs) ?? handOver(slot, preparation)
   },
 
-  /** A successor that could not be prepared is replaced after 5 seconds. The old task runs on. */
+  /**
+   * A successor that could not be prepared is replaced after 5 seconds, any number of times, while
+   * the old task runs on. In a drain, `replace-drained` creates the next one.
+   */
   'retry-successor'(slot) {
     const { cause, successor, old } = findPreparation(slot) ?? {}
     if (successor === undefined || old === undefined || !hasEnded(successor)) return undefined
