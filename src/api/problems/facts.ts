@@ -40,8 +40,8 @@ export interface NodeFacts {
   readonly isDiskFull?: boolean
   /** Daemon only. */
   readonly unlockProblem?: string | undefined
-  /** Daemon only: whether the node is drained, but still has volumes that are to move. */
-  readonly isMovingVolumes?: boolean
+  /** Daemon only: what has yet to leave the node, if it is drained. */
+  readonly leaving?: 'volumes' | 'tasks' | undefined
   /** Daemon only. */
   readonly identityProblem?: string | undefined
 }

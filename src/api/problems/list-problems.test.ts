@@ -741,3 +741,17 @@ test('a node that has lost contact or is behind does not report a healthy swarm'
   swarm.updateNode('n1', () => ({ status: { state: 'down', message: '' } }))
   t.is(found({ status }), 'node-down n1')
 })
+
+test('a drained node is not called empty while its replica waits for a download', async (t) => {
+  const { swarm, sources, create } = await start(2)
+  const id = await create(serviceSpec('web'))
+  const { nodeId, spec } = defined(swarm.running(id)[0], 'running task')
+  const reason = () => statusReport(sources).Problems.find(({ Intended }) => Intended)?.Reason
+  swarm.behaviours.set(spec.ContainerSpec.Image, 'wait')
+  swarm.setAvailability(nodeId, 'drain')
+  await swarm.settle()
+  t.is(reason(), 'the node is being drained; keep it up until its tasks have moved')
+  swarm.behaviours.clear()
+  await swarm.settle()
+  t.is(reason(), 'the node is drained, so it runs no tasks')
+})

@@ -164,7 +164,7 @@ export function nodeProblems(node: NodeFacts, context: NodeContext): Problem[] {
 }
 
 function stateProblem(
-  { ID, Description: { Hostname }, Status, Spec, isMovingVolumes }: NodeFacts,
+  { ID, Description: { Hostname }, Status, Spec, leaving }: NodeFacts,
   { hasQuorum, hasNamesake }: NodeContext,
 ): Omit<Problem, 'SubjectID' | 'Subject'> | undefined {
   const name = hasNamesake === true ? ID : Hostname
@@ -184,8 +184,8 @@ function stateProblem(
   }
   if (Spec.Availability === 'active') return undefined
   const Advice = `skein node update --availability active ${name}`
-  const drained = isMovingVolumes
-    ? 'the node is being drained; keep it up until its volumes have moved'
+  const drained = leaving
+    ? `the node is being drained; keep it up until its ${leaving} have moved`
     : 'the node is drained, so it runs no tasks'
   const Reason =
     Spec.Availability === 'drain' ? drained : 'the node is paused, so it accepts no new tasks'

@@ -1,5 +1,8 @@
 /** Finds a service's missing or conflicting data, and copies and moves that make no progress. */
 import { isGlobal } from '../../control/model/service-mode.ts'
+import { siteOfSlot } from '../../control/model/site-slots.ts'
+import { shouldRun } from '../../control/model/task-state.ts'
+import { persistentMounts } from '../../control/model/task-volumes.ts'
 import {
   divergedTrouble,
   missingTrouble,
@@ -7,17 +10,19 @@ import {
 } from '../../control/volumes/data-conflicts.ts'
 import { globalLosses, globalWaits } from '../../control/volumes/global-volumes.ts'
 import { isMovable } from '../../control/volumes/move-steps.ts'
-import { siteOfSlot } from '../../control/model/site-slots.ts'
+import { offSiteTrouble } from '../../control/volumes/off-site-data.ts'
 import { allowsNode } from '../../control/volumes/partners.ts'
-import { persistentMounts } from '../../control/model/task-volumes.ts'
-import { copyTrouble, idleNotice, moveTrouble } from '../../control/volumes/volume-status.ts'
-import type { VolumeTrouble } from '../../control/volumes/volume-status.ts'
+import {
+  copyTrouble,
+  idleNotice,
+  moveTrouble,
+  type VolumeTrouble,
+} from '../../control/volumes/volume-status.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Problem } from './problem.ts'
-import { offSiteTrouble } from '../../control/volumes/off-site-data.ts'
 import type { TracedProblem } from './traced-problems.ts'
 
 type TracedTrouble = VolumeTrouble & Pick<TracedProblem, 'dependsOn'>
@@ -80,7 +85,13 @@ function ofTransfer(check: typeof copyTrouble) {
   }
 }
 
-export function isMovingVolumes(store: StoreView, { id, spec }: Node): boolean {
-  if (spec.Availability !== 'drain') return false
-  return store.find('slotVolumes', 'nodeId', id).some((record) => isMovable(store, record))
+/** Returns what has yet to leave a drained node. */
+export function leavingNode(store: StoreView, { id, spec }: Node): 'volumes' | 'tasks' | undefined {
+  if (spec.Availability !== 'drain') return undefined
+  const records = store.find('slotVolumes', 'nodeId', id)
+  if (records.some((record) => isMovable(store, record))) return 'volumes'
+  const tasks = store.find('tasks', 'nodeId', id)
+  return tasks.some((task) => shouldRun(task) && task.status.state === 'running')
+    ? 'tasks'
+    : undefined
 }

@@ -9,21 +9,21 @@ import { isBetweenRuns } from '../../store/tables/schedule-status.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import { allocateEndpoint } from '../allocator/endpoints.ts'
-import type { Observations } from '../plan/observations.ts'
 import { completedCount } from '../model/job-progress.ts'
 import { isGlobal, isJob, iterationOf, serviceMode } from '../model/service-mode.ts'
-import { finishedTask, hasStopped, isServing, listSlots } from '../state/slots.ts'
-import type { Plan } from '../plan/plan.ts'
-import { findAbsence, returnWait, waitsFor } from '../volumes/returning-nodes.ts'
-import { replacedTasks } from '../scheduler/handover-placement.ts'
-import { siteCensus, totalCount } from '../state/site-counts.ts'
 import { isPending, isUnassigned, shouldRun } from '../model/task-state.ts'
+import type { Observations } from '../plan/observations.ts'
+import type { Plan } from '../plan/plan.ts'
+import { replacedTasks } from '../scheduler/handover-placement.ts'
+import { waitingReason } from '../scheduler/home.ts'
+import { findHome } from '../scheduler/volume-placement.ts'
+import { siteCensus, totalCount } from '../state/site-counts.ts'
+import { finishedTask, hasStopped, isServing, listSlots } from '../state/slots.ts'
 import { completeCopies } from '../volumes/copy-records.ts'
 import { missingTrouble, waitingNote } from '../volumes/data-conflicts.ts'
-import { waitingReason } from '../scheduler/home.ts'
 import { ageText, copyText } from '../volumes/move-text.ts'
+import { findAbsence, returnWait, waitsFor } from '../volumes/returning-nodes.ts'
 import { moveNotice } from '../volumes/volume-notices.ts'
-import { findHome, runsDuringMove } from '../scheduler/volume-placement.ts'
 import { copyTrouble, moveTrouble } from '../volumes/volume-status.ts'
 import { advise, type Advice } from './advice.ts'
 import { countAddresses, groupTasks, nextTask, type TaskGroup } from './demands.ts'
@@ -104,7 +104,7 @@ export async function explain(
       return wait === undefined ? [] : { ...wait, tasks: [task] }
     }),
   ])
-  const running = tasks.filter((task) => isRunning(plan, service, task))
+  const running = tasks.filter((task) => isRunning(plan, task))
   const summary = summarise(plan, { ...subject, service }, current)
   const [first] = demands
   if (first === undefined) return { summary, running, waits }
@@ -117,9 +117,10 @@ export async function explain(
   return { summary, running, waits, placement }
 }
 
-function isRunning(plan: Plan, service: Service, task: Task): boolean {
+function isRunning(plan: Plan, task: Task): boolean {
   if (task.status.state !== 'running' || isWaitingStandby(task)) return false
-  return isServing(plan, task) || runsDuringMove(plan, service, task)
+  // A task on a drained node runs on until the leader stops it.
+  return isServing(plan, task) || (shouldRun(task) && !hasStopped(plan, task))
 }
 
 /** Returns the tasks that occupy the service's slots, in the order of the slots. */
@@ -213,7 +214,7 @@ function summarise(plan: Plan, { service, task }: Subject, current: readonly Tas
 
 function serviceSummary(plan: Plan, service: Service, tasks: readonly Task[]): string {
   const { spec } = service
-  const serving = tasks.filter((task) => isRunning(plan, service, task))
+  const serving = tasks.filter((task) => isRunning(plan, task))
   const running = new Set(serving.map(({ slot, nodeId }) => slot || nodeId)).size
   const completed = completedCount(service, tasks)
   if (isBetweenRuns(service)) return 'scheduled job, not running'

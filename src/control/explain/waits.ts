@@ -177,6 +177,8 @@ function startWait(plan: Plan, service: Service, task: Task): Wait {
 function endedWait(service: Service, task: Task): Wait | undefined {
   const { state, err: error } = task.status
   if (state === 'complete' && isJob(service.spec)) return undefined
+  if (awaitsHandover(task))
+    return { reason: 'could not be prepared, and is retried while the previous task runs', error }
   const ended = `ended in the state ${state}`
   if (shouldRun(task) && shouldRestart(task)) {
     return { reason: `${ended}, and will be restarted`, error, advice: logsAdvice(service) }

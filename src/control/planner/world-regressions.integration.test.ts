@@ -511,6 +511,25 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       ['wait', 20_000],
     ],
   },
+  "a standby's earlier spec allows a node that the service's constraints exclude": {
+    sites: 'aa',
+    events: [
+      ['pause', 'n0'],
+      ['pause', 'n1'],
+      ['deploy', { name: 'db', labels: [CANARIES_AT_A], volume: 'd' }],
+      ['update', 'db'],
+      wait(3_000),
+      ['activate', 'n1'],
+      [
+        'deploy',
+        {
+          name: 'db',
+          labels: [CANARIES_AT_A, PER_SITE, 'skein.standby=5s', 'skein.schedule.after=none'],
+          avoids: 'n1',
+        },
+      ],
+    ],
+  },
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {

@@ -6,10 +6,11 @@ import { isDeepStrictEqual } from 'node:util'
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import { holdsResources, type Task } from '../../store/tables/tasks.ts'
 import { slotKeyOf } from '../model/slot-index.ts'
-import type { Plan } from '../plan/plan.ts'
 import { isUnassigned, shouldRun, withoutStandbys } from '../model/task-state.ts'
-import { fitsOn, type TaskRequirements } from './filters.ts'
 import { NodeUsage } from '../plan/node-usage.ts'
+import type { Plan } from '../plan/plan.ts'
+import { isLost } from '../state/slots.ts'
+import { fitsOn, type TaskRequirements } from './filters.ts'
 import type { Ranking } from './ranking.ts'
 
 /** Returns the tasks that will have ended by the time the pending `task` starts. */
@@ -17,6 +18,11 @@ export function replacedTasks(plan: Plan, task: Task): readonly Task[] {
   if (!awaitsHandover(task)) return []
   const tasks = plan.slots.get(task.serviceId, slotKeyOf(task))?.all ?? []
   return withoutStandbys(tasks).filter((other) => !isUnassigned(other) && holdsResources(other))
+}
+
+/** Whether the pending task may fit where its predecessor is, even if it fits nowhere else. */
+export function mayTakePlace(plan: Plan, task: Task): boolean {
+  return replacedTasks(plan, task).some((other) => !isLost(plan, other))
 }
 
 /** Returns a node's load without the tasks that `task` replaces, except for their addresses. */

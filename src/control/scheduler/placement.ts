@@ -6,20 +6,18 @@ import { ROLLOUT_ID } from '../../store/tables/release-rollout.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { usesHostOrNone, withTaskAddresses } from '../allocator/networks.ts'
+import type { NodeUsage } from '../plan/node-usage.ts'
 import type { Observations } from '../plan/observations.ts'
 import type { Plan, Writable } from '../plan/plan.ts'
+import { pairedSlot } from '../state/pair-state.ts'
+import { hostnameOf } from '../volumes/move-text.ts'
+import { hasOneSlot, nodesWithoutPartners } from '../volumes/partners.ts'
 import {
   findAbsence,
   isUnneededSuccessor,
   returnWait,
   waitsFor,
 } from '../volumes/returning-nodes.ts'
-import { pairedSlot } from '../state/pair-state.ts'
-import { isHomeReady, reservedNodeId, waitingReason } from './home.ts'
-import { hostnameOf } from '../volumes/move-text.ts'
-import { nodesOfOtherReplicas } from './other-replicas.ts'
-import { hasOneSlot, nodesWithoutPartners } from '../volumes/partners.ts'
-import { findHome } from './volume-placement.ts'
 import {
   maybeRecordFound,
   findSlotData,
@@ -34,12 +32,19 @@ import {
   passes,
   type TaskRequirements,
 } from './filters.ts'
-import { preferSameNode, usageFor, withSharedResources } from './handover-placement.ts'
-import type { NodeUsage } from '../plan/node-usage.ts'
+import {
+  preferSameNode,
+  usageFor,
+  withSharedResources,
+  mayTakePlace,
+} from './handover-placement.ts'
+import { isHomeReady, reservedNodeId, waitingReason } from './home.ts'
+import { nodesOfOtherReplicas } from './other-replicas.ts'
 import type { Wait } from './pending-queue.ts'
 import type { Ranking } from './ranking.ts'
 import { usagesFor } from './site-filters.ts'
 import { mayReadNodeLabels } from './template-labels.ts'
+import { findHome } from './volume-placement.ts'
 
 const NONE: readonly never[] = []
 
@@ -150,7 +155,7 @@ export class Placement {
     }
     const usages = usagesFor(plan, task).map((each) => usageFor(plan, task, each))
     const reason = explainNoSuitableNode(requirements, usages)
-    if (awaitsHandover(task)) {
+    if (mayTakePlace(plan, task)) {
       // The next task may still fit in place of its own predecessor.
       wait.release = true
       return this.#markPending(task, reason)

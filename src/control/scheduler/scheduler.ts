@@ -11,10 +11,10 @@ import type { Observations } from '../plan/observations.ts'
 import type { Plan } from '../plan/plan.ts'
 import { reportDeadlineMs } from './device-filters.ts'
 import { buildRequirements } from './filters.ts'
+import { mayTakePlace } from './handover-placement.ts'
 import { PendingQueue, type Wait } from './pending-queue.ts'
 import { Placement } from './placement.ts'
 import { RankingCache } from './ranking-cache.ts'
-import { awaitsHandover } from '../../store/specs/task-handover.ts'
 
 /** The orchestrators' results in this pass. */
 export interface SchedulerInput {
@@ -123,7 +123,7 @@ export class Scheduler {
     }
     const others = placement.placeAtHome(service, tasks, wait)
     if (plan.overflows > overflows) this.queue.wake(service.id)
-    return { service, wait, groups: groupAlike(others) }
+    return { service, wait, groups: groupAlike(plan, others) }
   }
 
   #place(placement: Placement, { service, wait, groups }: Batch, input: SchedulerInput): void {
@@ -172,10 +172,11 @@ function withoutRetries(batch: Batch, earlier: Wait | undefined): Batch {
 }
 
 /** Groups tasks by spec version, by whether they name their node, by handover and by site. */
-function groupAlike(tasks: readonly Task[]): Task[][] {
+function groupAlike(plan: Plan, tasks: readonly Task[]): Task[][] {
   const groups = Map.groupBy(
     tasks,
-    (task) => 4 * task.specVersion + 2 * Number(awaitsHandover(task)) + Number(task.nodeId === ''),
+    (task) =>
+      4 * task.specVersion + 2 * Number(mayTakePlace(plan, task)) + Number(task.nodeId === ''),
   )
   return [...groups.values()].flatMap((group) =>
     group.some(({ site }) => site) ? [...Map.groupBy(group, ({ site }) => site).values()] : [group],

@@ -2,10 +2,17 @@
 import { defined } from '../../base/assert.ts'
 import { siteOf } from '../../store/specs/node-labels.ts'
 import { holdsResources, slotKey, type Task, type TaskStandby } from '../../store/tables/tasks.ts'
-import { replacementSource } from '../state/earlier-spec.ts'
-import type { ServiceContext } from '../plan/service-work.ts'
-import { buildTask } from '../state/slots.ts'
+import { overlaps, ownersOf } from '../model/shared-volumes.ts'
+import { isUnassigned, shouldRun } from '../model/task-state.ts'
+import type { NodeUsage } from '../plan/node-usage.ts'
 import type { Plan } from '../plan/plan.ts'
+import type { ServiceContext } from '../plan/service-work.ts'
+import { replacementSource } from '../state/earlier-spec.ts'
+import { buildTask } from '../state/slots.ts'
+import { reportOf } from '../volumes/claims.ts'
+import { allowsNode } from '../volumes/partners.ts'
+import { locationOf } from '../volumes/volume-records.ts'
+import type { Demand } from './demands.ts'
 import {
   LOAD_FILTERS,
   buildRequirements,
@@ -14,14 +21,8 @@ import {
   type TaskRequirements,
 } from './filters.ts'
 import { usageWithout } from './handover-placement.ts'
-import type { NodeUsage } from '../plan/node-usage.ts'
 import { Placement } from './placement.ts'
 import { rankNodes } from './ranking.ts'
-import { isUnassigned, shouldRun } from '../model/task-state.ts'
-import { reportOf } from '../volumes/claims.ts'
-import { overlaps, ownersOf } from '../model/shared-volumes.ts'
-import { locationOf } from '../volumes/volume-records.ts'
-import type { Demand } from './demands.ts'
 import { usagesFor } from './site-filters.ts'
 
 export function isSameSite(plan: Plan, nodeId: string, otherId: string): boolean {
@@ -55,11 +56,14 @@ export class StandbyPlacement {
    * Prefers a node without recent failures, then one with a copy, and then the scheduler's choice.
    */
   bestNodeId(demands: readonly Demand[]): string | undefined {
-    const { plan, observations } = this.#context
+    const { plan, service, observations } = this.#context
     const { task } = this.#requirements
     const failures = (id: string): number =>
       observations.recentFailures(id, task, plan.context.nowMs)
     const usages = usagesFor(plan, task).filter(({ node }) => {
+      // A standby with an earlier spec is retired too if the service's constraints exclude its
+      // node.
+      if (!allowsNode(plan, service, node.id)) return false
       return node.id !== this.#primary.nodeId && isSameSite(plan, node.id, this.#primary.nodeId)
     })
     return rankNodes(this.#requirements, usages, failures)

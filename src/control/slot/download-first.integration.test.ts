@@ -368,7 +368,6 @@ async function startDrain(spec: ServiceSpec, behaviour: 'wait' | 'reject' = 'wai
 const DRAINED = {
   'a replica': serviceSpec('web'),
   'a replica with a host port': serviceSpec('web', 1, HOST_PORT),
-  'a replica with an unprotected volume': withMounts(serviceSpec('web'), volume('data')),
   'a single replica': serviceSpec('web', 1, SINGLE),
 }
 
@@ -406,12 +405,42 @@ test('the successor in a drain does not wait for a task that is slow to stop', a
   t.deepEqual(states.toSorted(), ['n0 running', 'n1 shutdown'])
 })
 
+test('a bad update during a drain takes down only as many replicas as its parallelism', async (t) => {
+  const { swarm, id, nodeIds } = await startDrain(serviceSpec('web', 4))
+  swarm.behaviours.set('web:2', 'fail')
+  swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
+  await swarm.settle(5_000, 50)
+  t.deepEqual([swarm.service(id).updateStatus?.state, nodeIds().length], ['paused', 3])
+})
+
+test('a good update ends a drain whose old image cannot be downloaded', async (t) => {
+  const { swarm, id, nodeIds } = await startDrain(serviceSpec('web', 2), 'reject')
+  swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
+  await swarm.settle(10_000, 100)
+  t.deepEqual([swarm.service(id).updateStatus?.state, nodeIds()], ['completed', ['n0', 'n0']])
+})
+
+for (const when of ['during', 'after'] as const) {
+  test(`a replica that completes ${when} a drain's download does not run again`, async (t) => {
+    const spec = withTemplate(serviceSpec('web'), { RestartPolicy: { Condition: 'on-failure' } })
+    const { swarm, id, nodeIds } = await startDrain(spec)
+    if (when === 'after') swarm.setAvailability('n1', 'active')
+    await swarm.settle()
+    swarm.endTask(at(swarm.running(id), 0), 'complete')
+    await swarm.settle()
+    swarm.behaviours.clear()
+    await swarm.settle(2_000, 100)
+    t.deepEqual(nodeIds(), [])
+  })
+}
+
 const NOT_KEPT = {
   'has nowhere to go': web(),
   'is pinned to its data': withMounts(
     serviceSpec('web', 1, { Labels: { 'skein.volumes': 'pin' } }),
     volume('data'),
   ),
+  'leaves its data behind': withMounts(serviceSpec('web'), volume('data')),
   'has the label': serviceSpec('web', 1, { Labels: { 'skein.download-first': 'off' } }),
   'is global': serviceSpec('web', 1, GLOBAL),
   'is a job': serviceSpec('web', 1, { Mode: { ReplicatedJob: {} } }),

@@ -13,28 +13,28 @@ import { isBetweenRuns } from '../../store/tables/schedule-status.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal, compareTaskStates, type Task } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
-import { buildSlot, emptySlot, type Slot, type SlotKey } from '../model/slot-index.ts'
 import { isCanaryNode, promotedService } from '../model/canaries.ts'
-import { awaitsPromotion } from './canary-slots.ts'
+import { isJob, isOnHold, iterationOf } from '../model/service-mode.ts'
+import { isAtSite, siteOfSlot, slotsAt } from '../model/site-slots.ts'
+import { buildSlot, emptySlot, type Slot, type SlotKey } from '../model/slot-index.ts'
+import { isUnplaced } from '../model/task-state.ts'
+import { updateSettings } from '../model/update-settings.ts'
+import type { ServiceContext } from '../plan/service-work.ts'
+import { runsDuringMove } from '../scheduler/volume-placement.ts'
 import { canReload } from '../state/config-reload.ts'
-import { deviceWait } from './device-waits.ts'
 import { replacementSource } from '../state/earlier-spec.ts'
 import { isEligible } from '../state/eligible-nodes.ts'
 import { isDirty } from '../state/outdated-tasks.ts'
-import { isJob, isOnHold, iterationOf } from '../model/service-mode.ts'
-import type { ServiceContext } from '../plan/service-work.ts'
-import { hasStopped, isLost, isServing, maySurviveOutage } from '../state/slots.ts'
-import { updateSettings } from '../model/update-settings.ts'
-import { isUnneededSuccessor } from '../volumes/returning-nodes.ts'
-import { wouldFit } from '../scheduler/fit-check.ts'
-import { awaitsDependency } from '../state/site-dependencies.ts'
-import { isAtSite, siteOfSlot, slotsAt } from '../model/site-slots.ts'
-import { siteState } from '../state/site-state.ts'
 import { canTakeOver, isHeldByPair, pairedSlot } from '../state/pair-state.ts'
-import { isUnplaced } from '../model/task-state.ts'
-import { runsDuringMove, findHome } from '../scheduler/volume-placement.ts'
+import { awaitsDependency } from '../state/site-dependencies.ts'
+import { siteState } from '../state/site-state.ts'
+import { hasStopped, isLost, isServing, maySurviveOutage } from '../state/slots.ts'
+import { isUnneededSuccessor } from '../volumes/returning-nodes.ts'
+import { hasLocalData } from '../volumes/volume-records.ts'
+import { awaitsPromotion } from './canary-slots.ts'
 import { SlotDataFacts } from './data-facts.ts'
 import type { Choice } from './decision.ts'
+import { deviceWait } from './device-waits.ts'
 import { findLateness, type Lateness } from './late-facts.ts'
 import { findRebalance, type Rebalance } from './rebalance-facts.ts'
 import { findUpdate, type SlotUpdate } from './update-facts.ts'
@@ -205,10 +205,14 @@ export class SlotFacts implements Slot {
     return this.#coversDownload(task) ? 'draining' : 'lost'
   }
 
-  /** A job's task is not worth keeping, because its successor starts the work again anyway. */
+  /**
+   * A job's task is not worth keeping, because its successor starts the work again. Nor is a task
+   * that leaves its data behind, because everything that it writes meanwhile would be lost.
+   */
   #coversDownload(task: Task): boolean {
     if (this.isJob || this.nodeId !== '' || !this.downloadsFirst) return false
     if (this.hasStopped(task) || task.status.state !== 'running') return false
+    if (hasLocalData(this.#context.plan, task)) return false
     return this.live.slice(this.live.indexOf(task) + 1).every((next) => {
       if (awaitsHandover(next)) return true
       const isEarly = compareTaskStates(next.status.state, 'ready') < 0
@@ -265,13 +269,6 @@ export class SlotFacts implements Slot {
     const source = replacementSource(store, this.service, old)
     const mustWait = source === this.service && awaitsDependency(store, this.service, this.number)
     return mustWait ? undefined : source
-  }
-
-  /** Whether a node has capacity for the pending task, or is getting its data ready for it. */
-  isPlaceable(task: Task): boolean {
-    const { plan } = this.#context
-    const hasDestination = findHome(plan, this.service, task)?.nextNodeId !== undefined
-    return hasDestination || wouldFit(plan, this.service, task)
   }
 
   /** Whether the task has the spec that a successor of `old` would get now. */

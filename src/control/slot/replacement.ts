@@ -12,6 +12,7 @@ import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import { compareTaskStates, isTerminal, type Task } from '../../store/tables/tasks.ts'
 import { isUnassigned, isUnplaced } from '../model/task-state.ts'
 import { isPaused } from '../plan/update-progress.ts'
+import { hasCompleted } from '../state/slots.ts'
 import type { NewTask, Step } from './decision.ts'
 import type { SlotFacts } from './facts.ts'
 import type { Rebalance } from './rebalance-facts.ts'
@@ -124,19 +125,30 @@ function rebalancePreparation(
 
 /**
  * Returns from when on the successor can take over, which is infinity while it is being prepared. A
- * drain empties its node even if a task has nowhere to go, so that is not waited for.
+ * drain empties its node even if a task has nowhere to go. Only a second attempt gets some time,
+ * because the node of the first may soon be available again.
  */
 export function whenReady(slot: SlotFacts, { cause, successor }: Preparation): number {
-  const { status, desiredState } = successor
-  if (cause === 'drain' && isUnplaced(successor))
-    return slot.isPlaceable(successor) ? slot.startByMs(successor) : -Infinity
+  const { status, desiredState, predecessor } = successor
+  if (cause === 'drain' && isUnplaced(successor)) {
+    const isRetry = slot.tasks.some((t) => t !== successor && t.predecessor === predecessor)
+    return isRetry ? slot.startByMs(successor) : -Infinity
+  }
   const isReady = !isTerminal(status.state) && compareTaskStates(status.state, desiredState) >= 0
   return isReady ? -Infinity : Infinity
+}
+
+/** Whether the handover brings a new spec, so that the update has to choose the slot for it. */
+export function isPartOfUpdate(slot: SlotFacts, { cause, old, successor }: Preparation): boolean {
+  if (cause === 'rebalance' || old === undefined || slot.update === undefined) return false
+  const isUpdating = !isPaused(slot.service.updateStatus?.state)
+  return isUpdating && slot.isOutdated(old) && !slot.isOutdated(successor)
 }
 
 function isPointlessUpdate(slot: SlotFacts, successor: Task, others: readonly Task[]): boolean {
   if (others.length === 0) return false
   if (slot.isLost(successor) || slot.isOutdated(successor)) return true
+  if (others.some((task) => hasCompleted(task) && !slot.isOutdated(task))) return true
   if (slot.awaitsPromotion || isPaused(slot.service.updateStatus?.state)) return true
   const present = others.filter((task) => !slot.isLost(task))
   if (present.length === 0) return isUnassigned(successor) || isTerminal(successor.status.state)

@@ -14,16 +14,15 @@ import { primaryIn } from '../../store/specs/standby.ts'
 import { awaitsHandover, isTakingOver } from '../../store/specs/task-handover.ts'
 import { isTerminal, type Task, type TaskStandby } from '../../store/tables/tasks.ts'
 import { isOnTrial } from '../model/canaries.ts'
-import { reloaded } from '../state/config-reload.ts'
-import { finishedTask, isOccupied } from '../state/slots.ts'
-import { settingsOf } from '../model/update-settings.ts'
 import { isSingle, isStandby, isUnassigned, shouldRun, isUnplaced } from '../model/task-state.ts'
 import { hasStarted } from '../model/task-volumes.ts'
+import { settingsOf } from '../model/update-settings.ts'
+import { reloaded } from '../state/config-reload.ts'
+import { finishedTask, isOccupied } from '../state/slots.ts'
 import type { Relocation } from './data-facts.ts'
 import type { Choice, ChoiceOf, Step } from './decision.ts'
 import { isRejected, type SlotFacts } from './facts.ts'
-import type { PairFacts } from './pair-facts.ts'
-import { markOf } from './pair-facts.ts'
+import { markOf, type PairFacts } from './pair-facts.ts'
 import {
   handOver,
   prepareUpdate,
@@ -32,6 +31,7 @@ import {
   taskToKeep,
   findPreparation,
   whenReady,
+  isPartOfUpdate,
 } from './replacement.ts'
 import type { TakeoverFacts } from './takeover-facts.ts'
 
@@ -289,17 +289,17 @@ export const RULES: Rules<SlotFacts> = {
   },
 
   /**
-   * The old task stops and the successor starts once the successor is ready. An update must choose
-   * the slot for that, unless the old task is not running anyway. A drain also goes ahead if the
-   * successor fits on no node.
+   * The old task stops and the successor starts once the successor is ready. If that brings a new
+   * spec, the update must choose the slot first, unless the old task is not running anyway. Any
+   * other drain also goes ahead if the successor fits on no node, after a minute if it is not the
+   * first.
    */
   'hand-over'(slot) {
     const preparation = findPreparation(slot)
     if (preparation === undefined) return undefined
-    const { cause, old } = preparation
-    if (old === undefined) return handOver(slot, preparation)
+    if (preparation.old === undefined) return handOver(slot, preparation)
     const readyAtMs = whenReady(slot, preparation)
-    if (readyAtMs === Infinity || (cause === 'update' && slot.update)) return undefined
+    if (readyAtMs === Infinity || isPartOfUpdate(slot, preparation)) return undefined
     return waitUntil(slot, readyAtMs) ?? handOver(slot, preparation)
   },
 
@@ -360,7 +360,7 @@ export const RULES: Rules<SlotFacts> = {
 
   /**
    * Any other running replica on a drained node runs on while its successor is prepared, unless it
-   * is a job or the service has `skein.download-first=off`.
+   * is a job, leaves local data behind, or has `skein.download-first=off`.
    */
   'replace-drained'(slot) {
     const old = slot.newest('draining')

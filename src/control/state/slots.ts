@@ -15,14 +15,16 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { bySlotOrder, type Slot } from '../model/slot-index.ts'
-import type { Plan, Writable } from '../plan/plan.ts'
-import { siteOfSlot } from '../model/site-slots.ts'
-import { pairedSlot } from './pair-state.ts'
-import { isUnassigned, shouldRun } from '../model/task-state.ts'
 import { promotedService } from '../model/canaries.ts'
 import { isJob, iterationOf } from '../model/service-mode.ts'
+import { siteOfSlot } from '../model/site-slots.ts'
+import { bySlotOrder, type Slot } from '../model/slot-index.ts'
 import { newTaskContract } from '../model/task-contract.ts'
+import { isUnassigned, shouldRun } from '../model/task-state.ts'
+import { isSameTemplate } from '../model/task-template.ts'
+import { hasStarted } from '../model/task-volumes.ts'
+import type { Plan, Writable } from '../plan/plan.ts'
+import { pairedSlot } from './pair-state.ts'
 
 /** Returns all slots of the service that are not being removed, ordered by number. */
 export function listSlots(plan: Plan, service: Service): Slot[] {
@@ -37,6 +39,11 @@ function isFinished(task: Task): boolean {
   return endedOnItsOwn && !shouldRestart(task)
 }
 
+/** Whether the task has done its work, and will not be restarted. */
+export function hasCompleted(task: Task): boolean {
+  return task.status.state === 'complete' && !shouldRestart(task)
+}
+
 /**
  * Returns the slot's newest task if the slot has no live task and that task has finished
  * permanently. The finished task keeps the slot occupied.
@@ -44,6 +51,10 @@ function isFinished(task: Task): boolean {
 export function finishedTask(slot: Slot): Task | undefined {
   const newest = slot.tasks.at(-1)
   if (slot.live.length > 0 || newest === undefined) return undefined
+  // A drain may have prepared a successor with the same spec, which was then dropped.
+  const started = slot.tasks.findLast((task) => task.handover === undefined || hasStarted(task))
+  const isFinal = started !== newest && started !== undefined && hasCompleted(started)
+  if (isFinal && isSameTemplate(started.spec, newest.spec)) return started
   // An old task that was restarted during a download is newer than the task that took over from it.
   const last =
     slot.tasks.findLast(({ handover, specVersion, status }) => {

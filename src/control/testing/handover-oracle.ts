@@ -59,6 +59,8 @@ function isDrainedEarly(swarm: FakeSwarm, task: Task, isRecent: (id: string) => 
     return false
   if (task.status.state !== 'running' || (task.jobIteration ?? task.standby) !== undefined)
     return false
+  // A task that leaves its data behind must not keep writing.
+  if (task.spec.ContainerSpec.Mounts !== undefined) return false
   return swarm.tasks(service.id).some((next) => {
     const isPlaced = next.desiredState === 'running' && !isUnassigned(next) && !isLost(store, next)
     return isPlaced && next.predecessor === task.id && !isRecent(next.id)
