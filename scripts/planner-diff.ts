@@ -1,5 +1,5 @@
 /**
- * Runs the planner of another commit beside this one in random worlds, and lists the passes in
+ * Runs the planner of another commit alongside this one in random worlds, and lists the passes in
  * which the two would write different things. Only this planner's transactions are applied.
  */
 import { execFileSync } from 'node:child_process'

@@ -86,7 +86,7 @@ The replica keeps its version unless the cell says "updated". A replica that sta
 const RULES_INTRODUCTION = `## Rules
 
 The rules of a table are tried in order, and the first one that changes something or leaves the slot alone wins. The slot is then decided
-again. A rule that is only waiting for a time lets the later ones act meanwhile, unless it concerns a standby.`
+again. A rule that is only waiting for a time lets the later ones act first, unless it concerns a standby.`
 
 function prose(comment: string): string {
   return comment.replaceAll(/\n\s*\*?/g, '').trim()

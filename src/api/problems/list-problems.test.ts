@@ -746,7 +746,7 @@ test('a drained node is not called empty while its replica waits for a download'
   const { swarm, sources, create } = await start(2)
   const id = await create(serviceSpec('web'))
   const { nodeId, spec } = defined(swarm.running(id)[0], 'running task')
-  const reason = () => statusReport(sources).Problems.find(({ Intended }) => Intended)?.Reason
+  const reason = () => statusReport(sources).Problems.find(({ State }) => State === 'drain')?.Reason
   swarm.behaviours.set(spec.ContainerSpec.Image, 'wait')
   swarm.setAvailability(nodeId, 'drain')
   await swarm.settle()

@@ -173,7 +173,7 @@ function recordSlots(
   }
 }
 
-/** Returns undefined if the slot takes no part in the update at the moment. */
+/** Returns undefined if the slot does not take part in the update at the moment. */
 function slotProgress(context: UpdateContext, slot: Slot): SlotProgress | undefined {
   if (awaitsPromotion(context, slot)) {
     // A replica that is being replaced counts against the parallelism, also outside the canaries.
@@ -287,7 +287,7 @@ function unblockSlot(context: UpdateContext, progress: readonly SlotProgress[]):
   const next = hasEmptySlot ? undefined : progress.find((entry) => entry.state === 'blocked')
   if (next === undefined) return
   const { slot, outdated, upToDate } = next
-  if (!upToDate.some(awaitsHandover)) chooseSlot(context, slot.key, { type: 'make-room' })
+  if (!upToDate.some(awaitsHandover)) chooseSlot(context, slot.key, { type: 'free-resources' })
   // An address is the only thing that the two tasks of a handover cannot share.
   else if (context.fit.lacksAddress(outdated))
     chooseSlot(context, slot.key, { type: 'hand-over-update' })

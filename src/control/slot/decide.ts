@@ -10,7 +10,7 @@ export function decide(slot: SlotFacts): Decision | undefined {
 
 /**
  * Returns the step of the first rule that applies. A rule that only waits for a time does not keep
- * the later rules from acting meanwhile.
+ * the later rules from acting.
  */
 export function firstStep<Facts>(rules: Rules<Facts>, facts: Facts): Decision | undefined {
   let wait: Decision | undefined

@@ -11,7 +11,7 @@ interface ChoiceDetails {
   readonly 'scale-down': unknown
   readonly evict: { readonly task: Task; readonly reason: string }
   readonly update: unknown
-  readonly 'make-room': unknown
+  readonly 'free-resources': unknown
   readonly 'hand-over-update': unknown
   readonly rebalance: { readonly entry: RebalanceEntry }
 }

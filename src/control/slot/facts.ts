@@ -46,13 +46,13 @@ export const LEADER_RESTART_GRACE_MS = 15_000
 type Role =
   /** It is being prepared, and has not been told to start. */
   | 'preparing'
-  /** Its node is drained, and it runs while its volumes are first copied. */
+  /** The task's node is drained, and it runs while its volumes are first copied. */
   | 'moving'
-  /** Its node is drained, and it runs until its successor has been prepared. */
+  /** The task's node is drained, and it runs until its successor has been prepared. */
   | 'draining'
-  /** Its node is down, but may still be running it. */
+  /** The task's node is down, but may still be running it. */
   | 'unreachable'
-  /** Its node is drained, down or removed. */
+  /** The task's node is drained, down or removed. */
   | 'lost'
   | 'ended'
   /** It is pending, starting or running. */
@@ -207,7 +207,7 @@ export class SlotFacts implements Slot {
 
   /**
    * A job's task is not worth keeping, because its successor starts the work again. Nor is a task
-   * that leaves its data behind, because everything that it writes meanwhile would be lost.
+   * that leaves its data behind, because everything that it still writes would be lost.
    */
   #coversDownload(task: Task): boolean {
     if (this.isJob || this.nodeId !== '' || !this.downloadsFirst) return false

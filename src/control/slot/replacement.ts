@@ -86,7 +86,7 @@ function runsUnaided({ desiredState, status: { state, err }, restartDelay }: Tas
 export interface Preparation {
   readonly cause: 'update' | 'rebalance' | 'drain'
   readonly successor: Task
-  /** The task that runs meanwhile. Undefined if none is worth keeping. */
+  /** The task that runs during the preparation. Undefined if none is worth keeping. */
   readonly old: Task | undefined
   /** Whether the successor is no longer wanted, or can never take over. */
   readonly isPointless: boolean

@@ -3,7 +3,7 @@
  * (`facts.ts`). It returns undefined if it does not apply, and otherwise a step (`decision.ts`).
  *
  * The first rule that changes something or holds the slot wins, and the slot is then decided again.
- * A rule that waits for a time lets the later rules act meanwhile, unless it uses `holdUntil`.
+ * A rule that waits for a time lets the later rules act first, unless it uses `holdUntil`.
  *
  * A task is *lost* if its node is drained, down or removed. It then has the role `moving` while its
  * volumes are first copied, `draining` while its successor is prepared, `unreachable` if it may
@@ -132,7 +132,7 @@ export const CHOSEN_RULES: ChosenRules = {
   },
 
   /** The new task needs the old task's resources, so the update continues as `stop-first`. */
-  'make-room': makeRoom,
+  'free-resources': freeResources,
 
   /**
    * An update's successor is ready, and fewer slots than the parallelism are down. Or it cannot be
@@ -333,7 +333,7 @@ export const RULES: Rules<SlotFacts> = {
   },
 
   /**
-   * If a paused `start-first` update has left a failing task beside the old one, and the old one
+   * If a paused `start-first` update has left a failing task alongside the old one, and the old one
    * has to leave its node, the failing task stops, so that the slot gets a successor that works.
    */
   'drop-failed-update'(slot) {
@@ -463,10 +463,10 @@ export const RULES: Rules<SlotFacts> = {
       isTakingOver(task) && task.status.state === 'ready' && !slot.isOutdated(task)
     const present = slot.live.filter((task) => !slot.isLost(task))
     if (present.some(isWaiting)) return stop(present.filter((task) => slot.isOutdated(task)))
-    const isInTheWay = (old: Task): boolean =>
+    const holdsVolume = (old: Task): boolean =>
       !slot.isLost(old) && upToDate.some((task) => slot.data.needsVolumeOf(task, old))
-    return slot.updateOrder === 'stop-first' && outdated.some(isInTheWay)
-      ? makeRoom(slot)
+    return slot.updateOrder === 'stop-first' && outdated.some(holdsVolume)
+      ? freeResources(slot)
       : undefined
   },
 
@@ -503,7 +503,7 @@ export const STANDBY_RULES: Rules<PairFacts> = {
    */
   'record-standby': ({ correctedRecord }) => correctedRecord && { records: [correctedRecord] },
 
-  /** The pair ends at once if the standby's node has left the swarm, or the slot is empty. */
+  /** The pair ends immediately if the standby's node has left the swarm, or the slot is empty. */
   'end-pair': (facts) =>
     facts.isStandbyGone || !isOccupied(facts.slot) ? dissolve(facts) : undefined,
 
@@ -617,8 +617,8 @@ function removeAll(slot: SlotFacts): Step {
 }
 
 /**
- * An evicted task counts as rejected, so its slot is free at once. That would release the lease of
- * a `single` task too early, and the final copy of a move must wait for the task's real end.
+ * An evicted task counts as rejected, so its slot is free immediately. That would release the lease
+ * of a `single` task too early, and the final copy of a move must wait for the task's real end.
  */
 function evict(slot: SlotFacts, task: Task, reason: string): Step | undefined {
   const move = slot.data.moveOf(task)
@@ -635,7 +635,7 @@ function evict(slot: SlotFacts, task: Task, reason: string): Step | undefined {
   return { tasks, ...replace(slot, task, 'at-once', { source, stop: slot.live }) }
 }
 
-function makeRoom(slot: SlotFacts): Step | undefined {
+function freeResources(slot: SlotFacts): Step | undefined {
   const { outdated = [] } = slot.update ?? {}
   const kept = taskToKeep(slot, outdated)
   return kept === undefined ? stop(outdated) : prepareUpdate(slot, kept)

@@ -1,6 +1,6 @@
 /**
  * Sequences of events that chance alone would hardly produce, each of which leads to a rare rule.
- * They happen to a service of their own, amid whatever else is going on in the world.
+ * They happen to a service of their own, amid the other events of the world.
  */
 import * as fc from 'fast-check'
 import type { Deployment } from './deployments.ts'
