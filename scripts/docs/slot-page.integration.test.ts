@@ -14,5 +14,5 @@ test('the planner does what its reference page says', async (t) => {
 test('the page describes every rule', (t) => {
   const names = [...page.slice(page.indexOf('## Rules')).matchAll(/^\| `([a-z-]+)` \| \w/gm)]
   const rules = Object.values(RULE_TABLES).flatMap((table) => Object.keys(table))
-  t.deepEqual(new Set(names.map(([, name]) => name)), new Set(rules))
+  t.deepEqual(names.map(([, name = '']) => name).toSorted(), rules.toSorted())
 })
