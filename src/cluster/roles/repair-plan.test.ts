@@ -141,7 +141,7 @@ for (const [title, sites, spec, hosts] of [
   ['it for a pair', '1221', service('manager', PAIR), 'bc'],
   ["it for its site's replica", '1121', service('manager', PER_SITE), 'ac'],
 ] as const) {
-  test(`a replaced manager regains its role at once if a service needs ${title}`, async (t) => {
+  test(`a replaced manager regains its role immediately if a service needs ${title}`, async (t) => {
     const world = new World(sites)
     const id = await world.deploy(spec, hosts)
     await world.lose('c')

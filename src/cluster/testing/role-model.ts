@@ -1,4 +1,4 @@
-/** A model of Raft's membership that takes the real role steps, one at a time. */
+/** A model of Raft's membership that applies the real role changes, one at a time. */
 import type { Index, MemberProgress } from '../../raft/index.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Action } from '../../store/transactions/transaction.ts'

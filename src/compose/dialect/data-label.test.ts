@@ -24,7 +24,7 @@ const SETTINGS = [...SERVICE_LABELS].flatMap(([label, { expected, problem }]) =>
 
 const DATA_SETTINGS = SETTINGS.filter(([label]) => /volumes|standby|partition|backup/.test(label))
 
-/** These change the number of tasks, and so which services are partners. */
+/** Labels that change the number of tasks, and so which services are partners. */
 const MODE_LABELS = [PER_SITE_LABEL, 'skein.schedule']
 
 const someLabels = fc

@@ -8,7 +8,7 @@
  * - With `skein.replicas-per-site`, each site has its own slots. A site that is down or drained
  *   keeps them, and its empty ones are filled when it returns.
  *
- * A global service needs no choice, because each of its slots depends only on its node.
+ * A global service is not scaled here, because each of its slots depends only on its node.
  */
 import { setMember } from '../../base/set-member.ts'
 import { isPerSite } from '../../store/specs/site-replicas.ts'

@@ -65,7 +65,7 @@ export class SlotFacts implements Slot {
   readonly number: number
   readonly nodeId: string
   readonly all: readonly Task[]
-  /** In a job, `tasks` and `live` have only the tasks of the current run. */
+  /** `tasks` and `live` leave out the tasks of a job's earlier runs. */
   readonly tasks: readonly Task[]
   readonly live: readonly Task[]
   readonly standbys: readonly Task[]
