@@ -1,5 +1,5 @@
 /** The progress of a drain, which `GET /nodes/{id}` reports as `SkeinDrain`. */
-import { hasStopped } from '../../control/state/slots.ts'
+import { hasStopped } from '../../control/model/node-condition.ts'
 import { isMovable } from '../../control/volumes/move-steps.ts'
 import { moveText } from '../../control/volumes/move-text.ts'
 import type { Node } from '../../store/tables/nodes.ts'

@@ -1,8 +1,8 @@
 /** Separates the replicas that are missing because of lost nodes from those with another cause. */
 import { byName, nameList } from '../../base/wording.ts'
 import { countsAsRunning } from '../../control/commands/commands.ts'
+import { isUsable } from '../../control/model/node-condition.ts'
 import { isGlobal } from '../../control/model/service-mode.ts'
-import { isUsable } from '../../control/state/slots.ts'
 import { siteCensus } from '../../control/state/site-counts.ts'
 import { byAge, isUnassigned, shouldRun } from '../../control/model/task-state.ts'
 import { allowsNode } from '../../control/volumes/partners.ts'

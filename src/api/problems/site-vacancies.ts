@@ -3,8 +3,8 @@
  * leave such a site out, so they do not show that its replicas are missing.
  */
 import { countsAsRunning } from '../../control/commands/commands.ts'
+import { isUsable } from '../../control/model/node-condition.ts'
 import { isJob } from '../../control/model/service-mode.ts'
-import { isUsable } from '../../control/state/slots.ts'
 import { siteCensus } from '../../control/state/site-counts.ts'
 import { nodesAt } from '../../control/model/site-slots.ts'
 import { shouldRun } from '../../control/model/task-state.ts'

@@ -16,7 +16,7 @@ import { shownTasks } from '../../store/specs/standby.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isCanaryNode, unpromotedSpec } from '../model/canaries.ts'
+import { isCanaryNode, unpromotedSpec, isOnCanaryNode } from '../model/canaries.ts'
 import { promoted } from '../services/canary-phase.ts'
 import { isFailedCanary } from '../slot/canary-slots.ts'
 import { isJob } from '../model/service-mode.ts'
@@ -189,7 +189,7 @@ function promotionObstacle(
   const failed = tasks.find((task) => isFailedCanary(store, service, task))
   if (failed !== undefined) return `canary task ${failed.id} has failed`
   const silent = tasks
-    .filter((task) => shouldRun(task) && isCanaryNode(service, store.get('nodes', task.nodeId)))
+    .filter((task) => shouldRun(task) && isOnCanaryNode(store, service, task))
     .find(({ nodeId }) => !isReachable(nodeId))
   return silent && `canary node ${hostnameOf(store, silent.nodeId)} is unreachable`
 }

@@ -4,7 +4,7 @@
  * `manager/controlapi/{service,node}.go`.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, preconditionError } from '../../base/errors.ts'
 import { features, requiredRelease } from '../../store/features.ts'
 import { AUTOSCALE_LABEL } from '../../store/specs/autoscale-policy.ts'
 import type { ClusterSpec } from '../../store/specs/cluster-spec.ts'
@@ -25,6 +25,7 @@ import type { Action, Draft } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { withNetworkIds } from '../allocator/networks.ts'
 import { assertPortsFree } from '../allocator/published-ports.ts'
+import { isDown } from '../model/node-condition.ts'
 import { rollbackSpec, withEffectiveCount } from '../state/autoscaled-count.ts'
 import { isEligible } from '../state/eligible-nodes.ts'
 import { completedCount } from '../model/job-progress.ts'
@@ -199,10 +200,7 @@ export function updateNode(
   if (problem !== undefined) throw new SwarmError('INVALID_ARGUMENT', `node ${node.id}: ${problem}`)
   const isDemotion = node.spec.Role === 'manager' && request.spec.Role === 'worker'
   if (isDemotion && listManagers(store).length === 1) {
-    throw new SwarmError(
-      'FAILED_PRECONDITION',
-      'attempting to demote the last manager of the swarm',
-    )
+    throw preconditionError('attempting to demote the last manager of the swarm')
   }
   const { meta: _meta, ...rest } = node
   const object = { ...rest, spec: isDemotion ? demotedSpec(request.spec) : request.spec }
@@ -273,7 +271,7 @@ export function countsAsRunning(store: StoreView, task: Task): boolean {
     task.status.state === 'running' &&
     task.desiredState === 'running' &&
     !isWaitingStandby(task) &&
-    store.get('nodes', task.nodeId)?.status.state !== 'down'
+    !isDown(store, task.nodeId)
   )
 }
 

@@ -19,10 +19,12 @@ import {
   assignsTaskAddresses,
   isPredefined,
 } from '../allocator/networks.ts'
-import { hasStopped, isStopping } from '../state/slots.ts'
+import { hasStopped, isUp } from '../model/node-condition.ts'
+import { isStopping } from '../state/slots.ts'
 import { unfinishedUpdates, describeUpdate } from '../state/unfinished-updates.ts'
 import { shouldRun } from '../model/task-state.ts'
 import { assertSpecSize } from '../model/entry-size.ts'
+import { hostnameOf } from '../volumes/move-text.ts'
 
 /**
  * Creates a network.
@@ -117,9 +119,8 @@ function listUsers(store: StoreView, id: string): string[] {
 /** Lists attached containers. Those on a node that is down or has left do not block removal. */
 function containersOn(store: StoreView, id: string): string[] {
   return store.list('attachments').flatMap(({ name, nodeId, networks }) => {
-    const node = store.get('nodes', nodeId)
-    if (!uses(networks, id) || node === undefined || node.status.state === 'down') return []
-    return [`container ${name} on node ${node.description.hostname}`]
+    if (!uses(networks, id) || !isUp(store, nodeId)) return []
+    return [`container ${name} on node ${hostnameOf(store, nodeId)}`]
   })
 }
 

@@ -6,7 +6,7 @@ import { dataPolicy } from '../../store/specs/data-policy.ts'
 import { siteOf } from '../../store/specs/node-labels.ts'
 import { isPerSite } from '../../store/specs/site-replicas.ts'
 import { wantsStandby } from '../../store/specs/standby.ts'
-import type { Node } from '../../store/tables/nodes.ts'
+import { type Node, acceptsNewTasks } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import { specsInUse } from '../model/canaries.ts'
@@ -62,10 +62,9 @@ class OtherNodes {
 
   constructor(store: StoreView, excluded: readonly Node[]) {
     this.#store = store
-    this.#nodes = store.list('nodes').filter(({ id, spec, status }) => {
-      const isUsable = status.state === 'ready' && spec.Availability === 'active'
-      return isUsable && excluded.every((node) => node.id !== id)
-    })
+    this.#nodes = store
+      .list('nodes')
+      .filter((node) => acceptsNewTasks(node) && excluded.every(({ id }) => id !== node.id))
   }
 
   /** Returns whether the service can do without `node`. */

@@ -148,21 +148,21 @@ function chooseNodes(state: PlanningState, needed: NeededImage): readonly Node[]
   const counted = countedNodes(state, holding)
   const missing = COPIES_MIN - counted.length
   const missingManagers = MANAGERS_MIN - counted.filter(isManager).length
-  const hasSource = holding.some((node) => isUp(node) && byNode.get(node.id) === 'present')
+  const hasSource = holding.some((node) => isOnline(node) && byNode.get(node.id) === 'present')
   if (!hasSource) return choosePullers(state, needed, byNode)
   if (missing <= 0 && missingManagers <= 0) return []
   const rejections = [...byNode.values()].filter((status) => status === 'rejected').length
   if (rejections >= REJECTIONS_MAX) return []
   const isRedundant = counted.length >= REDUNDANT_COPIES_MIN
   let candidates = (missing > 0 ? nodes : managers)
-    .filter((node) => isUp(node) && !hasOrIsFetching(byNode, node))
+    .filter((node) => isOnline(node) && !hasOrIsFetching(byNode, node))
     .filter((node) => isWithinCanaries(node, needed))
     .filter((node) => !isRedundant || isManager(node) || couldRun(node, needed))
     .filter((node) => canReceive(state, node, needed))
   const chosen: Node[] = []
   for (;;) {
     // Each choice may bring the image to another site, which changes the order of the rest.
-    const sites = new Set(['', ...[...holding.filter(isUp), ...chosen].map(siteOf)])
+    const sites = new Set(['', ...[...holding.filter(isOnline), ...chosen].map(siteOf)])
     const sorted = candidates
       .map((node) => ({ node, rank: sortKey(node, needed, { byNode, sites }) }))
       .toSorted((a, b) => (a.rank < b.rank ? -1 : 1))
@@ -191,7 +191,7 @@ function choosePullers(
   const isFromHub = image.includes('@') && templates.some((spec) => spec.ImageLookup === 'hub')
   if (!isFromHub || ![...byNode.values()].includes('rejected')) return []
   return state.managers
-    .filter((node) => isUp(node) && !hasOrIsFetching(byNode, node))
+    .filter((node) => isOnline(node) && !hasOrIsFetching(byNode, node))
     .filter((node) => canReceive(state, node, needed))
 }
 
@@ -207,10 +207,10 @@ function holdingNodes({ store }: PlanningState, byNode: ReadonlyMap<string, Imag
  * nodes with the image are up, only those that are up count.
  */
 function countedNodes({ context }: PlanningState, holding: readonly Node[]): readonly Node[] {
-  const up = holding.filter(isUp)
+  const up = holding.filter(isOnline)
   return up.length < REDUNDANT_COPIES_MIN
     ? up
-    : holding.filter((node) => isUp(node) || !context.isLost(node.id))
+    : holding.filter((node) => isOnline(node) || !context.isLost(node.id))
 }
 
 /**
@@ -257,7 +257,7 @@ function hasOrIsFetching(byNode: ReadonlyMap<string, ImageStatus>, { id }: Node)
   return status === 'present' || status === 'fetching'
 }
 
-function isUp({ status }: Node): boolean {
+function isOnline({ status }: Node): boolean {
   return status.state === 'ready'
 }
 

@@ -20,6 +20,14 @@ export function isCanaryNode({ spec }: Pick<Service, 'spec'>, node: Node | undef
   return meetsConstraintExpressions([constraint], node)
 }
 
+export function isOnCanaryNode(
+  store: Pick<StoreView, 'get'>,
+  service: Service,
+  { nodeId }: { readonly nodeId: string },
+): boolean {
+  return isCanaryNode(service, store.get('nodes', nodeId))
+}
+
 /** Whether the task has a spec that has not been promoted. */
 export function isOnTrial({ canary }: Service, task: Pick<Task, 'specVersion'>): boolean {
   return canary !== undefined && task.specVersion > canary.sinceIndex
@@ -58,11 +66,8 @@ export function specsInUse(service: Service): readonly ServiceSpec[] {
 }
 
 /** Returns the service as it applies to the tasks on a node. */
-export function serviceOnNode(
-  store: Pick<StoreView, 'get'>,
-  service: Service,
-  nodeId: string,
-): Service {
-  if (service.canary === undefined) return service
-  return isCanaryNode(service, store.get('nodes', nodeId)) ? service : promotedService(service)
+export function serviceOnNode(service: Service, node: Node | undefined): Service {
+  return service.canary === undefined || isCanaryNode(service, node)
+    ? service
+    : promotedService(service)
 }

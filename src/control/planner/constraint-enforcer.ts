@@ -68,7 +68,7 @@ function exceeds(reservedTotal: number, requested: number, total: number): boole
 }
 
 function isExcluded(plan: Plan, task: Task, node: Node): boolean {
-  if (meetsConstraintExpressions(constraintsOf(plan, task), node)) return false
+  if (meetsConstraintExpressions(constraintsOf(plan, task, node), node)) return false
   return !isLeftToUpdate(plan, task, node)
 }
 
@@ -93,7 +93,7 @@ function isLeftToUpdate(plan: Plan, task: Task, node: Node): boolean {
  * New constraints do not evict a task whose successor is already being prepared elsewhere, or may
  * be waiting for the standby's node.
  */
-function constraintsOf(plan: Plan, task: Task): readonly string[] | undefined {
+function constraintsOf(plan: Plan, task: Task, node: Node): readonly string[] | undefined {
   const { live = [], standbys = [] } = plan.slots.get(task.serviceId, task.slot) ?? {}
   if ((standbys.some(holdsResources) && live.some(isUnassigned)) || isLeaving(plan, task))
     return task.spec.Placement?.Constraints
@@ -101,6 +101,6 @@ function constraintsOf(plan: Plan, task: Task): readonly string[] | undefined {
   if (service === undefined) return task.spec.Placement?.Constraints
   // An evicted task of the promoted spec could be replaced on the same node, again and again.
   const isOld = service.canary && !isOnTrial(service, task) && isDirty(plan, service, task)
-  const { spec } = isOld ? promotedService(service) : serviceOnNode(plan, service, task.nodeId)
+  const { spec } = isOld ? promotedService(service) : serviceOnNode(service, node)
   return spec.TaskTemplate.Placement?.Constraints
 }

@@ -11,10 +11,11 @@ import { LEFT_MESSAGE, SILENT_MESSAGE, type Node } from '../../store/tables/node
 import { ROLLOUT_ID, turnLimitMs } from '../../store/tables/release-rollout.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import { usedRanges } from '../allocator/networks.ts'
+import { mayReturn } from '../model/node-condition.ts'
 import { freeSubnets } from '../model/subnets.ts'
 import { orphanTask } from '../services/task-reaper.ts'
 import type { Plan } from '../plan/plan.ts'
-import { DATA_GRACE_MS, RETURN_GRACE_MS, mayReturn } from '../volumes/returning-nodes.ts'
+import { DATA_GRACE_MS, RETURN_GRACE_MS } from '../volumes/returning-nodes.ts'
 import { timeOfLoss } from '../model/site-outages.ts'
 import { isUnassigned, shouldRun } from '../model/task-state.ts'
 

@@ -13,6 +13,7 @@ import { compareTaskStates, isTerminal, type TaskStandby } from '../../store/tab
 import type { Task, TaskState, TaskStatus } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { Change, StoreView } from '../../store/view.ts'
+import { isReady } from '../model/node-condition.ts'
 import type { TaskQuery } from '../transfers/node-checks.ts'
 import type { FailureCounts } from '../plan/observations.ts'
 import { isReloading } from '../state/config-reload.ts'
@@ -58,7 +59,7 @@ export class Simulation {
     this.#wallMs = clock.wallMs()
     const virtualClock = { monotonicMs: () => this.#nowMs, wallMs: () => clock.wallMs() }
     const reachability = {
-      lastReachableMs: (nodeId: string) => (this.#isReady(nodeId) ? this.#nowMs : undefined),
+      lastReachableMs: (nodeId: string) => (isReady(store, nodeId) ? this.#nowMs : undefined),
     }
     const components = { store, clock: virtualClock, random, reachability }
     this.#planner = new Planner(components, { nodeId: '' })
@@ -132,7 +133,7 @@ export class Simulation {
   /** Returns the status that the task's node reports next, if any. */
   #nextStatus(task: Task): TaskStatus | undefined {
     const { status, desiredState, reload } = task
-    if (isUnassigned(task) || isTerminal(status.state) || !this.#isReady(task.nodeId))
+    if (isUnassigned(task) || isTerminal(status.state) || !isReady(this.store, task.nodeId))
       return undefined
     const report = (state: TaskState): TaskStatus => ({ ...status, state, message: state })
     if (!shouldRun(task)) return report('shutdown')
@@ -154,7 +155,7 @@ export class Simulation {
     const { status } = task
     const isAble = isTrying(task) || pairReportOf(task, id)?.isReady === true
     if (!isAble || hasTakenOver(task)) return undefined
-    if (!isRequested && this.#isReady(partnerNodeId))
+    if (!isRequested && isReady(this.store, partnerNodeId))
       return status.state === 'running' ? { ...status, state: 'shutdown' } : undefined
     return { ...status, state: 'running', pair: { id, turn: turn + 1, isReady: false } }
   }
@@ -177,9 +178,5 @@ export class Simulation {
 
   #noteTask(task: Task): void {
     if (this.#nextStatus(task) !== undefined) this.#unreported.add(task.id)
-  }
-
-  #isReady(nodeId: string): boolean {
-    return this.store.get('nodes', nodeId)?.status.state === 'ready'
   }
 }

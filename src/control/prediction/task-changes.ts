@@ -7,8 +7,9 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { VolumeLocation } from '../../store/tables/slot-volumes.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
+import { isLost, isReady } from '../model/node-condition.ts'
+import { slotKeyOf } from '../model/slot-index.ts'
 import { isDirty } from '../state/outdated-tasks.ts'
-import { isLost } from '../state/slots.ts'
 import { byAge, isUnassigned, shouldRun, withoutStandbys } from '../model/task-state.ts'
 import { reportOf } from '../volumes/claims.ts'
 import { policyOf } from '../volumes/volume-policy.ts'
@@ -108,7 +109,7 @@ function slotStates(
   const tasks = withoutStandbys(store.find('tasks', 'serviceId', serviceId))
     .filter(isCurrent)
     .toSorted(byAge)
-  const slots = Map.groupBy(tasks, ({ slot, nodeId }) => (slot === 0 ? nodeId : slot))
+  const slots = Map.groupBy(tasks, slotKeyOf)
   return new Map(
     slots.entries().map(([key, slotTasks]) => {
       const assigned = slotTasks.filter((task) => !isUnassigned(task))
@@ -159,8 +160,7 @@ function describeTakeover(
   leftBehind: VolumeLocation,
 ): Pick<TaskChange, 'leftBehind' | 'copyTakenMs' | 'takenAlong'> {
   // A primary that is up makes a final copy.
-  if (predicted.get('nodes', leftBehind.nodeId)?.status.state === 'ready')
-    return { takenAlong: leftBehind.volumes }
+  if (isReady(predicted, leftBehind.nodeId)) return { takenAlong: leftBehind.volumes }
   const [copyTakenMs] = leftBehind.volumes.flatMap(
     (name) => reportOf(present, nodeId, name)?.takenMs ?? [],
   )

@@ -16,6 +16,7 @@ import {
   usesAddedRuntime,
   usesBuiltinByDefault,
 } from '../../store/tables/node-runtimes.ts'
+import { acceptsNewTasks } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isOnHostNetwork, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -95,8 +96,7 @@ export interface Filter {
 
 const ready: Filter = {
   name: 'availability',
-  accepts: (_requirements, { node }) =>
-    node.status.state === 'ready' && node.spec.Availability === 'active',
+  accepts: (_requirements, { node }) => acceptsNewTasks(node),
   explain: (nodes) => `${nodeCount(nodes)} not available for new tasks`,
 }
 

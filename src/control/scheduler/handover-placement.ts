@@ -5,11 +5,11 @@
 import { isDeepStrictEqual } from 'node:util'
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import { holdsResources, type Task } from '../../store/tables/tasks.ts'
+import { isLost } from '../model/node-condition.ts'
 import { slotKeyOf } from '../model/slot-index.ts'
 import { isUnassigned, shouldRun, withoutStandbys } from '../model/task-state.ts'
 import { NodeUsage } from '../plan/node-usage.ts'
 import type { Plan } from '../plan/plan.ts'
-import { isLost } from '../state/slots.ts'
 import { fitsOn, type TaskRequirements } from './filters.ts'
 import type { Ranking } from './ranking.ts'
 

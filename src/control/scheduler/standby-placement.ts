@@ -2,12 +2,13 @@
 import { defined } from '../../base/assert.ts'
 import { siteOf } from '../../store/specs/node-labels.ts'
 import { holdsResources, slotKey, type Task, type TaskStandby } from '../../store/tables/tasks.ts'
+import { isDrained } from '../model/node-condition.ts'
 import { overlaps, ownersOf } from '../model/shared-volumes.ts'
 import { isUnassigned, shouldRun } from '../model/task-state.ts'
 import type { NodeUsage } from '../plan/node-usage.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { ServiceContext } from '../plan/service-work.ts'
-import { replacementSource } from '../state/earlier-spec.ts'
+import { replacementSource } from '../state/slot-spec.ts'
 import { buildTask } from '../state/slots.ts'
 import { reportOf } from '../volumes/claims.ts'
 import { allowsNode } from '../volumes/partners.ts'
@@ -82,7 +83,7 @@ export class StandbyPlacement {
   /** Whether a new standby fits in place of the slot's tasks on the node, even if that is down. */
   canStayOn(nodeId: string): boolean {
     const usage = this.#usageOn(nodeId)
-    if (usage === undefined || usage.node.spec.Availability === 'drain') return false
+    if (usage === undefined || isDrained(this.#context.plan, nodeId)) return false
     return rejectionReason(this.#requirements, usage) === undefined && !this.#isNameTaken(nodeId)
   }
 

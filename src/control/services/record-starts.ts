@@ -12,9 +12,9 @@ import {
   type VolumeLocation,
 } from '../../store/tables/slot-volumes.ts'
 import { startedVolumesOf, type Task, type TaskStatus } from '../../store/tables/tasks.ts'
+import { isGone, isUsable } from '../model/node-condition.ts'
 import type { SlotKey } from '../model/slot-index.ts'
 import { isJob } from '../model/service-mode.ts'
-import { isUsable } from '../state/slots.ts'
 import type { Plan } from '../plan/plan.ts'
 import { siteOfSlot } from '../model/site-slots.ts'
 import { withSiteMark } from '../volumes/site-volumes.ts'
@@ -25,7 +25,7 @@ import { isStandby, shouldRun } from '../model/task-state.ts'
 import { claimsOf, startsAfresh, substituteVolumeId } from '../volumes/claims.ts'
 import { completeCopies, withFields } from '../volumes/copy-records.ts'
 import { allowsNode, sharersOf } from '../volumes/partners.ts'
-import { isGone, locationOn } from '../volumes/reported-volumes.ts'
+import { locationOn } from '../volumes/reported-volumes.ts'
 import { hasStarted } from '../model/task-volumes.ts'
 import {
   ABANDONED_MAX,

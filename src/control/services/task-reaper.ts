@@ -6,12 +6,13 @@
  */
 import type { Service } from '../../store/tables/services.ts'
 import { holdsResources, isTerminal, type Task } from '../../store/tables/tasks.ts'
+import { hasStopped } from '../model/node-condition.ts'
 import type { Slot } from '../model/slot-index.ts'
 import type { Plan } from '../plan/plan.ts'
 import { applyRule } from '../slot/apply.ts'
 import { isSingle, mayBeRunning, isUnassigned, shouldRun } from '../model/task-state.ts'
 import { isFallback } from '../state/late-slots.ts'
-import { finishedTask, hasStopped, isStopping } from '../state/slots.ts'
+import { finishedTask, isStopping } from '../state/slots.ts'
 
 /** Default number of finished tasks kept per slot. */
 const TASK_HISTORY_DEFAULT = 5

@@ -1,51 +1,20 @@
-/** Tells the slots of a canary phase from the others, and judges their tasks. */
+/** Judges the slots and tasks of a canary phase. */
 import { isUnenforceable, shouldRestart } from '../../store/specs/restart-policy.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
+import { isDrained, isNodePaused, isReady } from '../model/node-condition.ts'
 import type { Slot } from '../model/slot-index.ts'
-import { isUnassigned, shouldRun } from '../model/task-state.ts'
+import { isUnassigned } from '../model/task-state.ts'
+import { awaitsPromotion } from '../state/slot-spec.ts'
 import { allowsNode } from '../volumes/partners.ts'
-import { isCanaryNode, isOnTrial, promotedService } from '../model/canaries.ts'
+import { isOnTrial, isOnCanaryNode } from '../model/canaries.ts'
 import { hasFailedReload, isReloading } from '../state/config-reload.ts'
 import { isDormant } from './device-waits.ts'
 import { isDirty } from '../state/outdated-tasks.ts'
 import type { ServiceContext } from '../plan/service-work.ts'
-import { finishedTask, isLost } from '../state/slots.ts'
+import { occupants } from '../state/slots.ts'
 import type { CanarySlot } from '../plan/update-progress.ts'
-
-/** Whether the update must leave the slot alone until it is promoted. */
-export function awaitsPromotion(context: ServiceContext, slot: Slot): boolean {
-  const { plan, service } = context
-  if (service.canary === undefined) return false
-  if (slot.nodeId !== '') return !isOnCanaryNode(context, slot)
-  const tasks = occupants(slot)
-  const placed = tasks.filter((task) => !isUnassigned(task) && !isLost(plan, task))
-  if (placed.length > 0) return !placed.every((task) => isOnCanaryNode(context, task))
-  // A canary whose node is lost before it is assigned must be free to follow its data anywhere.
-  return !tasks.some((task) => {
-    if (!isUnassigned(task) || !isOnTrial(service, task)) return false
-    const old = plan.get('tasks', task.predecessor ?? '')
-    return old === undefined || (isOnCanaryNode(context, old) && !isLost(plan, old))
-  })
-}
-
-/**
- * Returns the service from which to build the slot's standby. It follows a canary if it may,
- * because a standby with an older image receives no copies.
- */
-export function serviceOfPair(
-  store: Pick<StoreView, 'get'>,
-  service: Service,
-  { live, standbys }: Slot,
-): Service {
-  if (service.canary === undefined) return service
-  const isCanary = [...live, ...standbys.filter(shouldRun)].every(({ nodeId }) =>
-    isCanaryNode(service, store.get('nodes', nodeId)),
-  )
-  const isUpdated = live.length > 0 && live.every((task) => isOnTrial(service, task))
-  return isCanary && isUpdated ? service : promotedService(service)
-}
 
 /** Returns undefined if the promotion does not depend on the slot. */
 export function canarySlot(context: ServiceContext, slot: Slot): CanarySlot | undefined {
@@ -87,9 +56,7 @@ export function isFailedCanary(
     return false
   // A canary that is left from an earlier attempt is restarted with that attempt's version.
   const isRecent = task.meta.createdVersion > (service.canary?.sinceIndex ?? Infinity)
-  return (
-    isOnTrial(service, task) || (isRecent && isCanaryNode(service, store.get('nodes', task.nodeId)))
-  )
+  return isOnTrial(service, task) || (isRecent && isOnCanaryNode(store, service, task))
 }
 
 /** Returns the canary node that the slot is waiting for, if that node cannot run the new spec. */
@@ -99,19 +66,9 @@ function absentNodeId(context: ServiceContext, slot: Slot): string | undefined {
   const tasks =
     placed.length > 0 ? placed : slot.tasks.filter((task) => task.nodeId !== '').slice(-1)
   return tasks.find((task) => {
-    const node = plan.get('nodes', task.nodeId)
-    if (!isCanaryNode(service, node) || node?.spec.Availability === 'drain') return false
+    if (!isOnCanaryNode(plan, service, task) || isDrained(plan, task.nodeId)) return false
     if (slot.nodeId !== '' && !allowsNode(plan, service, slot.nodeId)) return false
-    const isPaused = slot.nodeId !== '' && node?.spec.Availability === 'pause'
-    return node?.status.state !== 'ready' || (isPaused && isDirty(plan, service, task))
+    if (!isReady(plan, task.nodeId)) return true
+    return isNodePaused(plan, slot.nodeId) && isDirty(plan, service, task)
   })?.nodeId
-}
-
-function occupants(slot: Slot): readonly Task[] {
-  const finished = finishedTask(slot)
-  return finished === undefined ? slot.live : [finished]
-}
-
-function isOnCanaryNode({ plan, service }: ServiceContext, { nodeId }: Slot | Task): boolean {
-  return isCanaryNode(service, plan.get('nodes', nodeId))
 }

@@ -7,19 +7,20 @@ import { features } from '../../store/features.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
+import { isLost, isDown, isDrained, isNodePaused } from '../model/node-condition.ts'
 import type { Slot } from '../model/slot-index.ts'
-import { withSpecOf } from '../state/earlier-spec.ts'
 import { isFallback } from '../state/late-slots.ts'
 import { isDirty } from '../state/outdated-tasks.ts'
 import { isJob } from '../model/service-mode.ts'
 import type { ServiceContext } from '../plan/service-work.ts'
-import { finishedTask, isLost, isServing } from '../state/slots.ts'
+import { withSpecOf } from '../state/slot-spec.ts'
+import { finishedTask, isServing } from '../state/slots.ts'
 import { updateSettings } from '../model/update-settings.ts'
-import { meetsConstraintExpressions } from '../model/constraints.ts'
 import { awaitsDependency } from '../state/site-dependencies.ts'
 import { isUnassigned } from '../model/task-state.ts'
 import { hostnameOf } from '../volumes/move-text.ts'
 import { hasStarted } from '../model/task-volumes.ts'
+import { allowsNode } from '../volumes/partners.ts'
 
 export interface Lateness {
   /** The value of `Task.lateSince` for a task that is marked now. */
@@ -69,9 +70,8 @@ function missedTask(context: ServiceContext, slot: Slot): Task | undefined {
   // The newest task may be an old version that was restarted during a download.
   const task = slot.live.findLast(hasStarted) ?? slot.tasks.findLast(hasStarted)
   if (task?.status.state !== 'running' && task?.status.state !== 'shutdown') return undefined
-  const node = plan.get('nodes', task.nodeId)
-  const isPaused = slot.nodeId !== '' && node?.spec.Availability === 'pause'
-  const isAway = node?.status.state === 'down' || isPaused || isLeftWaiting(context, slot)
+  const isAway =
+    isDown(plan, task.nodeId) || isNodePaused(plan, slot.nodeId) || isLeftWaiting(context, slot)
   if (!isAway || !needsUpdate(context, task)) return undefined
   return slot.live.some((other) => other !== task && isServing(plan, other)) ? undefined : task
 }
@@ -86,9 +86,7 @@ function isLeftWaiting({ plan, service }: ServiceContext, { number }: Slot): boo
 function needsUpdate({ plan, service }: ServiceContext, task: Task): boolean {
   if (!isDirty(plan, service, task)) return false
   if (isUnassigned(task)) return true
-  const node = plan.get('nodes', task.nodeId)
-  if (node === undefined || node.spec.Availability === 'drain') return false
-  return meetsConstraintExpressions(service.spec.TaskTemplate.Placement?.Constraints, node)
+  return !isDrained(plan, task.nodeId) && allowsNode(plan, service, task.nodeId)
 }
 
 function provenAt({ plan, service, observations }: ServiceContext, slot: Slot): number | undefined {

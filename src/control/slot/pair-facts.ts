@@ -11,11 +11,12 @@ import { pairReportOf, partnerOf, type Pair } from '../../store/specs/standby.ts
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { Task, TaskStandby } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
+import { isGone, isDrained, isUp } from '../model/node-condition.ts'
 import type { Slot } from '../model/slot-index.ts'
 import { isReloading, hasFailedReload } from '../state/config-reload.ts'
-import { replacementSource } from '../state/earlier-spec.ts'
 import { isDirty } from '../state/outdated-tasks.ts'
 import type { ServiceContext } from '../plan/service-work.ts'
+import { replacementSource } from '../state/slot-spec.ts'
 import { isServing } from '../state/slots.ts'
 import { updateSettings } from '../model/update-settings.ts'
 import type { Plan } from '../plan/plan.ts'
@@ -24,8 +25,6 @@ import { measureNode } from '../plan/measure-node.ts'
 import { reservationOf } from '../plan/node-usage.ts'
 import { isAtSite } from '../model/site-slots.ts'
 import {
-  isDrained,
-  isUp,
   isTakeoverPending,
   takeoverDueMs,
   reportsDueMs,
@@ -41,7 +40,7 @@ import { isUnassigned, shouldRun } from '../model/task-state.ts'
 import { reportOf } from '../volumes/claims.ts'
 import { withoutCopies } from '../volumes/copy-records.ts'
 import { allowsNode } from '../volumes/partners.ts'
-import { isGone, onRejoinedNode } from '../volumes/reported-volumes.ts'
+import { onRejoinedNode } from '../volumes/reported-volumes.ts'
 import { usersOf } from '../model/shared-volumes.ts'
 import { hasLocalData } from '../volumes/volume-records.ts'
 

@@ -2,9 +2,10 @@
 import { pairReportOf, partnerOf, type Pair } from '../../store/specs/standby.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { Task, TaskStandby } from '../../store/tables/tasks.ts'
+import { isUsable } from '../model/node-condition.ts'
 import type { Slot } from '../model/slot-index.ts'
 import type { ServiceContext } from '../plan/service-work.ts'
-import { isUsable, isServing } from '../state/slots.ts'
+import { isServing } from '../state/slots.ts'
 import { takeoverDueMs, type PairedSlot } from '../state/pair-state.ts'
 import {
   ownRecord,

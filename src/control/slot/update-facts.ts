@@ -1,5 +1,6 @@
 /** The facts about a slot's part in a rolling update. */
 import type { Task } from '../../store/tables/tasks.ts'
+import { isDown, isNodePaused } from '../model/node-condition.ts'
 import type { Slot } from '../model/slot-index.ts'
 import { awaitsItsNode, isOutOfReach } from '../state/late-slots.ts'
 import { isDirty } from '../state/outdated-tasks.ts'
@@ -26,8 +27,7 @@ export function findUpdate(context: ServiceContext, slot: Slot): SlotUpdate | un
 function isOutOfUpdate({ plan, service }: ServiceContext, slot: Slot): boolean {
   if (awaitsDependency(plan.store, service, slot.number)) return true
   if (slot.nodeId === '') return awaitsItsNode(plan, service, slot)
-  const node = plan.get('nodes', slot.nodeId)
-  return node?.spec.Availability === 'pause' || node?.status.state === 'down'
+  return isNodePaused(plan, slot.nodeId) || isDown(plan, slot.nodeId)
 }
 
 export function presentTasks(plan: Plan, slot: Slot): readonly Task[] {

@@ -4,14 +4,13 @@ import type { FormatSource } from '../../store/format.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { meetsConstraintExpressions } from '../model/constraints.ts'
+import { isUsable } from '../model/node-condition.ts'
 import { meetsPlatforms } from '../model/platforms.ts'
-import { isCanaryNode, promotedService } from '../model/canaries.ts'
-import { isUsable } from './slots.ts'
+import { serviceOnNode } from '../model/canaries.ts'
 
 /** Whether the node should run a task of this global service. */
 export function isEligible(store: FormatSource, service: Service, node: Node): boolean {
-  const { spec } = isCanaryNode(service, node) ? service : promotedService(service)
-  const template = spec.TaskTemplate
+  const template = serviceOnNode(service, node).spec.TaskTemplate
   return (
     isUsable(node) &&
     meetsConstraintExpressions(template.Placement?.Constraints, node) &&

@@ -10,12 +10,13 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
+import { isLost } from '../model/node-condition.ts'
 import { slotKeyOf, type Slot } from '../model/slot-index.ts'
 import type { Plan } from '../plan/plan.ts'
 import { awaitsItsSite } from './site-state.ts'
 import { shouldRun, withoutStandbys, isUnplaced } from '../model/task-state.ts'
 import { isDirty } from './outdated-tasks.ts'
-import { isLost, maySurviveOutage } from './slots.ts'
+import { maySurviveOutage } from './slots.ts'
 
 /** The most nodes that a message names. */
 const NAMES_MAX = 10

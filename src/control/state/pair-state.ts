@@ -6,6 +6,7 @@ import { pairDefinedBy, pairReportOf, type Pair } from '../../store/specs/standb
 import { slotVolumesId, type VolumeLocation } from '../../store/tables/slot-volumes.ts'
 import { isTerminal, type PairReport, type Task } from '../../store/tables/tasks.ts'
 import { DAEMON_GRACE_MS, STANDBY_BOOT_WAIT_MS } from '../../store/takeover-rule.ts'
+import { isDrained, isUp } from '../model/node-condition.ts'
 import type { Slot } from '../model/slot-index.ts'
 import type { Plan } from '../plan/plan.ts'
 import { shouldRun } from '../model/task-state.ts'
@@ -40,11 +41,6 @@ export function pairAt(plan: Plan, { nodeId, volumes }: VolumeLocation): PairedS
     return current?.nodeId === nodeId && overlaps(current.volumes, volumes)
   })
   return standby && pairedSlot(plan, standby)
-}
-
-/** Whether the node is a member, and is not marked as down. */
-export function isUp(plan: Plan, nodeId: string): boolean {
-  return (plan.get('nodes', nodeId)?.status.state ?? 'down') !== 'down'
 }
 
 /** Whether the standby was starting or running when its node last reported. */
@@ -103,10 +99,6 @@ export function takeoverDueMs(plan: Plan, paired: PairedSlot): number | undefine
 export function isTakeoverPending(plan: Plan, { pair, standby }: PairedSlot): boolean {
   if (!pair.isRequested || !isUp(plan, standby.nodeId)) return false
   return !isTerminal(standby.status.state) && pairReportOf(standby, pair.id)?.hasDeclined !== true
-}
-
-export function isDrained(plan: Plan, nodeId: string): boolean {
-  return plan.get('nodes', nodeId)?.spec.Availability === 'drain'
 }
 
 /** Whether the task's slot waits for a takeover, or for its pair to be dissolved for a drain. */

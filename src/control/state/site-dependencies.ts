@@ -17,9 +17,9 @@ import type { Service } from '../../store/tables/services.ts'
 import { slotKey, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { serviceOnNode } from '../model/canaries.ts'
+import { isLost } from '../model/node-condition.ts'
 import { isDirty } from './outdated-tasks.ts'
 import { isJob, iterationOf } from '../model/service-mode.ts'
-import { isLost } from './slots.ts'
 import { isSameTemplate } from '../model/task-template.ts'
 import { shouldRun, withoutStandbys } from '../model/task-state.ts'
 import { countOf, siteCensus } from './site-counts.ts'
@@ -113,7 +113,7 @@ function problemOf(
   const tasks = tasksAt(store, service, site).filter((task) =>
     isJob(spec)
       ? task.jobIteration === iterationOf(service)
-      : !isDirty(store, serviceOnNode(store, service, task.nodeId), task),
+      : !isDirty(store, serviceOnNode(service, store.get('nodes', task.nodeId)), task),
   )
   const completed = tasks.filter(({ status }) => status.state === 'complete')
   // A server that exited with status 0 and is being restarted is not ready.
@@ -121,10 +121,10 @@ function problemOf(
   if (mayBeDone && new Set(completed.map(({ slot }) => slot)).size >= countOf(spec))
     return undefined
   if (mustComplete) return 'has not completed'
-  return tasks.some((task) => isReady(store, task)) ? undefined : 'is not ready'
+  return tasks.some((task) => isHealthy(store, task)) ? undefined : 'is not ready'
 }
 
-function isReady(store: StoreView, task: Task): boolean {
+function isHealthy(store: StoreView, task: Task): boolean {
   const { state, health } = task.status
   return state === 'running' && health !== 'unhealthy' && shouldRun(task) && !isLost(store, task)
 }

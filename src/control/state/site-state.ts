@@ -4,8 +4,8 @@ import { siteOf } from '../../store/specs/node-labels.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isUsable } from './slots.ts'
 import { meetsConstraintExpressions } from '../model/constraints.ts'
+import { isUsable } from '../model/node-condition.ts'
 import { nodesAt, siteOfSlot, type SiteView } from '../model/site-slots.ts'
 import { serviceOnNode } from '../model/canaries.ts'
 
@@ -19,13 +19,13 @@ type SiteState = 'available' | 'unavailable' | 'absent'
 type Subject = Service | Pick<Service, 'spec'>
 
 /** New constraints apply only to the canaries until they are promoted. */
-function suits(view: SiteView, subject: Subject, node: Node): boolean {
-  const { spec } = 'id' in subject ? serviceOnNode(view, subject, node.id) : subject
+function suits(subject: Subject, node: Node): boolean {
+  const { spec } = 'id' in subject ? serviceOnNode(subject, node) : subject
   return meetsConstraintExpressions(spec.TaskTemplate.Placement?.Constraints, node)
 }
 
 export function siteState(view: SiteView, subject: Subject, site: string): SiteState {
-  const nodes = nodesAt(view, site).filter((node) => suits(view, subject, node))
+  const nodes = nodesAt(view, site).filter((node) => suits(subject, node))
   if (nodes.length === 0) return 'absent'
   return nodes.some(isUsable) ? 'available' : 'unavailable'
 }
@@ -38,6 +38,6 @@ export function awaitsItsSite(view: SiteView, service: Service, slot: number): b
 
 /** Returns the sites at which the service runs, sorted by name. It examines every node. */
 export function sitesOf(store: StoreView, subject: Subject): string[] {
-  const nodes = store.list('nodes').filter((node) => suits(store, subject, node))
+  const nodes = store.list('nodes').filter((node) => suits(subject, node))
   return [...new Set(nodes.map(siteOf))].filter((site) => site !== '').toSorted(byName)
 }

@@ -11,16 +11,16 @@ import {
   shouldRestart,
 } from '../../store/specs/restart-policy.ts'
 import { isTakingOver } from '../../store/specs/task-handover.ts'
-import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { isTerminal, type Task } from '../../store/tables/tasks.ts'
+import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { promotedService } from '../model/canaries.ts'
+import { isDown, isDrained, isLost } from '../model/node-condition.ts'
 import { isJob, iterationOf } from '../model/service-mode.ts'
 import { siteOfSlot } from '../model/site-slots.ts'
 import { bySlotOrder, type Slot } from '../model/slot-index.ts'
 import { newTaskContract } from '../model/task-contract.ts'
-import { isUnassigned, shouldRun } from '../model/task-state.ts'
+import { shouldRun } from '../model/task-state.ts'
 import { isSameTemplate } from '../model/task-template.ts'
 import { hasStarted } from '../model/task-volumes.ts'
 import type { Plan, Writable } from '../plan/plan.ts'
@@ -65,16 +65,15 @@ export function finishedTask(slot: Slot): Task | undefined {
   return isFinished(last) ? last : undefined
 }
 
+/** Returns the tasks that keep the slot occupied. */
+export function occupants(slot: Slot): readonly Task[] {
+  const finished = finishedTask(slot)
+  return finished === undefined ? slot.live : [finished]
+}
+
 /** Whether the slot is occupied, and so needs no new task. */
 export function isOccupied(slot: Slot): boolean {
   return slot.live.length > 0 || finishedTask(slot) !== undefined
-}
-
-/** Whether the task's node is removed, down or drained. */
-export function isLost(store: Pick<StoreView, 'get'>, task: Task): boolean {
-  if (isUnassigned(task)) return false
-  const node = store.get('nodes', task.nodeId)
-  return node === undefined || !isUsable(node)
 }
 
 /**
@@ -84,8 +83,7 @@ export function isLost(store: Pick<StoreView, 'get'>, task: Task): boolean {
 export function maySurviveOutage(plan: Plan, task: Task): boolean {
   if (!shouldRun(task) || !(isProbablyRunning(plan, task) || isPairPrimary(plan, task)))
     return false
-  const node = plan.get('nodes', task.nodeId)
-  return node?.status.state === 'down' && node.spec.Availability !== 'drain'
+  return isDown(plan, task.nodeId) && !isDrained(plan, task.nodeId)
 }
 
 /** The turn decides whether such a task runs, whatever its node last reported. */
@@ -105,18 +103,6 @@ function isProbablyRunning({ store }: Plan, task: Task): boolean {
 /** Whether the task is running on a usable node, as far as the leader knows. */
 export function isServing(plan: Plan, task: Task): boolean {
   return task.status.state === 'running' && !isLost(plan, task)
-}
-
-/** Whether tasks may stay on the node. */
-export function isUsable(node: Node): boolean {
-  return node.status.state !== 'down' && node.spec.Availability !== 'drain'
-}
-
-/** Whether the task has released its resources, as far as the leader knows. */
-export function hasStopped(store: Pick<StoreView, 'get'>, task: Task): boolean {
-  if (isTerminal(task.status.state) || isUnassigned(task)) return true
-  const node = store.get('nodes', task.nodeId)
-  return node === undefined || node.status.state === 'down'
 }
 
 /** Whether the task has been told to stop, or is about to be. */

@@ -11,7 +11,7 @@ import { delaysHandover, isTakingOver } from '../../store/specs/task-handover.ts
 import { isTerminal, slotKey } from '../../store/tables/tasks.ts'
 import type { PairReport, Task, TaskState, TaskStatus } from '../../store/tables/tasks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
-import { hasStopped } from '../state/slots.ts'
+import { hasStopped } from '../model/node-condition.ts'
 import { isTrying } from '../state/pair-state.ts'
 import { isUnassigned, shouldRun } from '../model/task-state.ts'
 import { FakePairSide } from './fake-pair-side.ts'

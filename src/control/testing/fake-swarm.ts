@@ -28,6 +28,7 @@ import type {
   ProposeOptions,
   Proposer,
 } from '../../store/transactions/transaction.ts'
+import { hasStopped } from '../model/node-condition.ts'
 import { isReloading } from '../state/config-reload.ts'
 import { createService, updateService } from '../commands/commands.ts'
 import type { ControlOptions } from '../planner/control-loop.ts'
@@ -38,7 +39,6 @@ import { isStandby } from '../model/task-state.ts'
 import { LeaseHolders } from './lease-holders.ts'
 import { ManualClock } from './manual-clock.ts'
 import { delaysHandover, isTakingOver } from '../../store/specs/task-handover.ts'
-import { hasStopped } from '../state/slots.ts'
 
 /** How a fake agent treats tasks of an image. */
 type Behaviour = 'run' | 'wait' | 'reject' | 'fail' | 'complete' | 'hang'

@@ -7,8 +7,8 @@ import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { lacksData, missingVolumesOf, slotKey } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy, type StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
+import { isGone, hasStopped } from '../model/node-condition.ts'
 import { isJob } from '../model/service-mode.ts'
-import { hasStopped } from '../state/slots.ts'
 import { isPending, shouldRun, withoutStandbys } from '../model/task-state.ts'
 import { claimsOf, reportOf, reportsNamed, startsAfresh, unmergedVolumes } from './claims.ts'
 import { hostnameOf, nodeReference, timeText } from './move-text.ts'
@@ -20,7 +20,6 @@ import {
   sharersOf,
   type Sharer,
 } from './partners.ts'
-import { isGone } from './reported-volumes.ts'
 import { formatVolumes } from '../model/task-volumes.ts'
 import { policyOf } from './volume-policy.ts'
 import { volumeView } from './volume-records.ts'

@@ -17,7 +17,7 @@ import {
 import type { VolumeReport } from '../../store/tables/volumes.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { hasStopped } from '../state/slots.ts'
+import { hasStopped } from '../model/node-condition.ts'
 import { byAge, shouldRun } from '../model/task-state.ts'
 import { reportOf, type Mismatch } from './claims.ts'
 import { hostnameOf, nodeReference } from './move-text.ts'

@@ -1,7 +1,6 @@
 /** Finds a slot's data among the volumes that nodes have reported (`store/tables/volumes.ts`). */
 import { requiredVolumes } from '../../store/specs/compose-mounts.ts'
 import { includes } from '../../store/specs/volume-version.ts'
-import { LEFT_MESSAGE } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type {
   SlotData,
@@ -12,6 +11,7 @@ import type {
 import type { Task } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy, type StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
+import { isGone } from '../model/node-condition.ts'
 import { isGlobal } from '../model/service-mode.ts'
 import { shouldRun } from '../model/task-state.ts'
 import { claimsOf, isNewer, reportOf, reportsNamed } from './claims.ts'
@@ -27,12 +27,6 @@ export function locationOn(
   volumes: readonly string[],
 ): VolumeLocation {
   return { nodeId, hostname: store.get('nodes', nodeId)?.description.hostname ?? nodeId, volumes }
-}
-
-/** Whether the node's ID will never be used again. */
-export function isGone(store: StoreView, nodeId: string): boolean {
-  const node = store.get('nodes', nodeId)
-  return node === undefined || node.status.message === LEFT_MESSAGE
 }
 
 /**

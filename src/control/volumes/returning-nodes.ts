@@ -9,9 +9,10 @@
  * The state is in the nodes' status (`planner/node-planner.ts`), so a new leader and a dry run
  * share it.
  */
-import { LEFT_MESSAGE, type Node } from '../../store/tables/nodes.ts'
+import type { Node } from '../../store/tables/nodes.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
-import { isLost, maySurviveOutage } from '../state/slots.ts'
+import { isLost, mayReturn } from '../model/node-condition.ts'
+import { maySurviveOutage } from '../state/slots.ts'
 import type { Plan } from '../plan/plan.ts'
 import { isUnassigned } from '../model/task-state.ts'
 import { startsAfresh } from './claims.ts'
@@ -31,10 +32,6 @@ export const DATA_GRACE_MS = 60 * MINUTE_MS
 interface Absence {
   readonly node: Node
   readonly hasData: boolean
-}
-
-export function mayReturn({ status, spec }: Node): boolean {
-  return status.state === 'down' && status.message !== LEFT_MESSAGE && spec.Availability !== 'drain'
 }
 
 /** Returns the down node that has the pending task's data, or may still run its predecessor. */

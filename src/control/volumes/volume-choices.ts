@@ -10,8 +10,8 @@ import { isTerminal, lacksData, missingVolumesOf, slotKey } from '../../store/ta
 import type { Task } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
+import { hasStopped, isUsable } from '../model/node-condition.ts'
 import { isGlobal, replicasOf, serviceMode } from '../model/service-mode.ts'
-import { hasStopped, isUsable } from '../state/slots.ts'
 import { isTrying } from '../state/pair-state.ts'
 import {
   isPending,

@@ -7,6 +7,7 @@ import { SwarmError } from '../../../base/errors.ts'
 import type { Logger } from '../../../base/log.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import type { SwarmMember } from '../../../cluster/member.ts'
+import { sourceOfSlot } from '../../../control/state/slot-spec.ts'
 import type { NodeChecks, TaskQuery, VolumeUse } from '../../../control/transfers/node-checks.ts'
 import type { Images } from '../../../image/interfaces.ts'
 import { admissionRules } from '../../../policy/admission/admitted-file.ts'
@@ -26,7 +27,6 @@ import {
   type Verdict,
 } from './check-messages.ts'
 import { parseBody } from '../../../base/mesh-method.ts'
-import { sourceOfSlot } from '../../../control/state/earlier-spec.ts'
 
 interface Components {
   readonly member: SwarmMember
