@@ -249,6 +249,19 @@ const BANNED: readonly Ban[] = [
     instead: 'write `import * as z`, so that the bundler can drop the unused parts of zod',
   },
   {
+    where: /^src\/(?!control\/|agent\/|store\/|api\/(?:problems|services)\/|.*\.test\.ts)/,
+    // `handovers` is a stored field of a rollout.
+    what: /(?<!task-|awaits)hand[-_]?over(?!s\b)/i,
+    instead:
+      'a handover replaces a task; write "takeover" or "leadership transfer" (see the glossary)',
+  },
+  {
+    where: /^src\/(?:agent|compose|stack|features\/(?:autoscaling|dashboard|metrics))\//,
+    what: /rollout(?!-failed)/i,
+    instead:
+      'a rollout installs a release of Skein; a service has an update, and a stack a deployment',
+  },
+  {
     where: /^src\//,
     what: /\b(?:FIXME|XXX)\b/,
     instead: 'resolve the FIXME or XXX before committing',

@@ -3,7 +3,7 @@
  * acknowledges it on a later turn of the event loop. This measures the driver's own cost to the
  * event loop, but not the kernel's work.
  */
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate } from 'node:timers/promises'
 import { genericHeader } from '../../src/network/netlink/generic/generic.ts'
 import { MessageWriter } from '../../src/network/netlink/message-writer.ts'
 import {
@@ -43,7 +43,7 @@ export function fakeKernel(): Native {
     releaseMemory: () => {},
     async exchange(_socket, request, lastSequence) {
       const { type, flags } = parseHeader(Uint8Array.from(request))
-      await nextTurn()
+      await setImmediate()
       return buildReply(type, flags, lastSequence)
     },
   }

@@ -2,7 +2,7 @@
  * The real control plane, commands, codec and store, without Raft, a disk or agents. A proposal is
  * encoded immediately and applied in the next turn of the event loop. All nodes are reachable.
  */
-import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
+import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
 import { systemClock, wallTimeText } from '../../src/base/clock.ts'
 import { SwarmError } from '../../src/base/errors.ts'
 import { newIdentifier } from '../../src/base/identifiers.ts'
@@ -58,7 +58,7 @@ export class MemorySwarm implements Proposer {
     const at = wallTimeText(systemClock.wallMs())
     const data = encodeTransaction({ requestId, at, actions }, { format: formatOf(this.store) })
     this.#proposals += 1
-    await nextTurn()
+    await setImmediate()
     const [result] = this.#machine.apply([{ index: this.store.index + 1, term: 1, data }])
     if (result === undefined) throw new Error('the state machine returned no result')
     if (!result.ok) throw new SwarmError(result.code, result.message)

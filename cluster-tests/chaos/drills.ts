@@ -101,11 +101,11 @@ const DRILLS: Readonly<Record<DrillKind, Drill>> = {
     await expectNoStart(world, primary, 'a standby never starts empty')
     return primary
   },
-  async 'hand-over'(world, { primary, standby }) {
+  async 'requested-takeover'(world, { primary, standby }) {
     await untilCopied(world, { primary, standby })
     await write(world, primary)
     await world.must(standby, 'task', 'take-over', PAIRED)
-    requireRows(world, standby, world.pair.rows.expected(), 'a hand-over loses no row')
+    requireRows(world, standby, world.pair.rows.expected(), 'a requested takeover loses no row')
     return standby
   },
 }

@@ -106,12 +106,12 @@ const DATA_DRILLS = [
 /** A round ends with one drill from each list. */
 export const DRILL_KINDS = [
   ['cut-primary', 'cut-primary-without-quorum'],
-  ['unplug-primary', 'unplug-standby', 'cut-both', 'empty-copy', 'hand-over'],
+  ['unplug-primary', 'unplug-standby', 'cut-both', 'empty-copy', 'requested-takeover'],
   DATA_DRILLS,
 ] as const
 
 export const PAIR_DRILL_KINDS = [
-  ['cut-primary', 'unplug-primary', 'unplug-standby', 'cut-both', 'hand-over'],
+  ['cut-primary', 'unplug-primary', 'unplug-standby', 'cut-both', 'requested-takeover'],
   DATA_DRILLS,
 ] as const
 

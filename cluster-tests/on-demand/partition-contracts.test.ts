@@ -57,7 +57,7 @@ async function setUp(
   return { swarm, copies, holder, others, first: defined(first, 'a copy'), setLink }
 }
 
-/** Checks that no copies overlapped, and prints the handovers relative to the time of a fault. */
+/** Checks that no copies overlapped, and prints the failovers relative to the time of a fault. */
 function assertNoOverlap(t: ExecutionContext, copies: Copies, faultAt: number): void {
   for (const { from, to, seconds } of copies.gaps()) {
     const [stop, start] = [from.last, to.first].map((time) => (time - faultAt).toFixed(1))

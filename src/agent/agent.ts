@@ -189,8 +189,8 @@ export class Agent {
   }
 
   /** Lets the standbys take over with the latest data. Call it when the machine shuts down. */
-  handOver(): Promise<void> {
-    return this.#gate.handOver()
+  yieldToStandbys(): Promise<void> {
+    return this.#gate.yieldToStandbys()
   }
 
   /** Stops watching and reporting. Containers keep running, and `tasks` still lists them. */

@@ -145,12 +145,12 @@ suite.test('a standby relieves a partner that shuts down, and is relieved in tur
   partner.says = { ...partner.says, isLeaving: false }
   await until('the takeover', () => partner.heard?.turn === 1)
 
-  const handedOver = fixture.agent.handOver()
+  const yielded = fixture.agent.yieldToStandbys()
   await until('the notice', () => partner.heard?.isLeaving === true)
   partner.says = { ...PRIMARY, turn: 1, activity: 'idle', request: 'relief' }
   await until('the stop', () => statusOf(fixture, id)?.state === 'shutdown')
   partner.says = { ...partner.says, activity: 'starting' }
-  await handedOver
+  await yielded
   t.is(statusOf(fixture, id)?.err, 'handing over to node partner')
 })
 

@@ -67,8 +67,8 @@ export class NodeGate implements TaskGate, LocalControls {
     await rm(this.#path, { force: true })
   }
 
-  async handOver(): Promise<void> {
-    await this.#pairs?.handOver()
+  async yieldToStandbys(): Promise<void> {
+    await this.#pairs?.yieldToStandbys()
   }
 
   onTasksChanged(): void {

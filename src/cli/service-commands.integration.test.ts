@@ -94,8 +94,8 @@ test('service update changes only the settings that its flags specify', async (t
   const create = ['create', '-d', '--name', 'web', ...before, ...check, 'web:1']
   t.is((await service(...create)).exitCode, 0)
   const env = ['--env-add', 'A=3', '--env-rm', 'B', '--env-add', 'C=4']
-  const rollout = ['--update-order', 'start-first', '--replicas', '2', '--force']
-  const update = await service('update', '-d', ...env, ...rollout, '--health-retries', '9', 'web')
+  const strategy = ['--update-order', 'start-first', '--replicas', '2', '--force']
+  const update = await service('update', '-d', ...env, ...strategy, '--health-retries', '9', 'web')
   t.is(update.out, 'web\n', update.err)
   t.deepEqual(container()?.Env, ['A=3', 'C=4'])
   t.deepEqual(container()?.Healthcheck, { Test: ['CMD-SHELL', 'well'], Interval: 5e9, Retries: 9 })

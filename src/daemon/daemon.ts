@@ -135,7 +135,7 @@ async function startNode(
   await steps.resumeSwarm(startup, node)
   // The registry endpoint and the Docker-compatible API.
   await steps.openApi(startup, node, api, features)
-  started.defer(() => steps.handOverAtShutdown(node.swarm.attachment?.agent))
+  started.defer(() => steps.yieldAtShutdown(node.swarm.attachment?.agent))
 
   if (host.native.type === 'loaded')
     started.use(keepReleasingMemory(host.native.native, systemClock))

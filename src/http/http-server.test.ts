@@ -6,7 +6,7 @@ import test from 'ava'
 import { systemClock } from '../base/clock.ts'
 import { silentLogger } from '../base/log.ts'
 import { HttpServer } from './http-server.ts'
-import { ITEMS_PER_TURN, jsonList } from './json-list.ts'
+import { ITEMS_PER_SLICE, jsonList } from './json-list.ts'
 
 test('bytes that a client sends before the upgrade is confirmed are not lost', async (t) => {
   await using server = new HttpServer(
@@ -45,7 +45,7 @@ test('a list of any length arrives as compact JSON with its content length', asy
   )
   await once(server.listener.listen(0, '127.0.0.1'), 'listening')
   const { port } = server.listener.address() as AddressInfo
-  for (const length of [0, 1, ITEMS_PER_TURN, 2 * ITEMS_PER_TURN + 1]) {
+  for (const length of [0, 1, ITEMS_PER_SLICE, 2 * ITEMS_PER_SLICE + 1]) {
     const client = connect({ port, host: '127.0.0.1' })
     client.write(`GET /${length} HTTP/1.0\r\n\r\n`)
     const [head = '', body] = (await text(client)).split('\r\n\r\n')

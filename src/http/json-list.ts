@@ -1,14 +1,14 @@
-/** Builds and encodes JSON arrays that may be too long for one turn of the event loop. */
-import { setImmediate as nextTurn } from 'node:timers/promises'
+/** Builds and encodes JSON arrays that may be too long for one iteration of the event loop. */
+import { setImmediate } from 'node:timers/promises'
 import { json, type Reply } from './reply.ts'
 
 /** Formatting or encoding this many tasks takes a few milliseconds. */
-export const ITEMS_PER_TURN = 250
+export const ITEMS_PER_SLICE = 250
 
 async function* inBatches<T>(items: readonly T[]): AsyncGenerator<readonly T[]> {
-  for (let start = 0; start < items.length; start += ITEMS_PER_TURN) {
-    if (start > 0) await nextTurn()
-    yield items.slice(start, start + ITEMS_PER_TURN)
+  for (let start = 0; start < items.length; start += ITEMS_PER_SLICE) {
+    if (start > 0) await setImmediate()
+    yield items.slice(start, start + ITEMS_PER_SLICE)
   }
 }
 

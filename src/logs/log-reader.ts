@@ -98,7 +98,7 @@ class LogRead {
   readonly #options: LogOptions
   /** Aborted when it is time to stop following because of `untilMs`. */
   readonly #end = new AbortController()
-  /** The tasks that wait for their turn to be read. */
+  /** The tasks that are queued to be read. */
   #queue: Task[] = []
   #seen = new Set<string>()
   #followedCount = 0
@@ -145,10 +145,10 @@ class LogRead {
   #readNext(): void {
     const task = this.#queue.shift()
     if (task === undefined || this.#options.signal.aborted) return
-    this.merge.addBacklog((onCaughtUp) => this.#readInTurn(task, { ...this.#options, onCaughtUp }))
+    this.merge.addBacklog((onCaughtUp) => this.#readQueued(task, { ...this.#options, onCaughtUp }))
   }
 
-  async *#readInTurn(task: Task, options: LineOptions): AsyncGenerator<readonly LogRecord[]> {
+  async *#readQueued(task: Task, options: LineOptions): AsyncGenerator<readonly LogRecord[]> {
     yield* this.#readTask(task, options)
     this.#readNext()
   }

@@ -3,7 +3,7 @@
  * isolation.
  */
 import { Readable } from 'node:stream'
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import * as fc from 'fast-check'
@@ -402,7 +402,7 @@ test('a merge blocks its sources while it is not being read', async (t) => {
   merge.add(source())
   const records = merge.read()
   await records.next()
-  await nextTurn()
+  await setImmediate()
   t.is(produced, 2)
   await records.return(undefined)
   await merge.waitForSources()

@@ -16,7 +16,7 @@ export type { Random } from './base/random.ts'
 export type { RaftStats, ReadOptions } from './runtime/raft.ts'
 export type { AddVoterOptions } from './runtime/membership/staging.ts'
 export { forkCluster, historyOf, type ForkOptions } from './runtime/recovery/fork.ts'
-export type { Leadership } from './runtime/leadership/handover.ts'
+export type { Leadership } from './runtime/leadership/leadership-changes.ts'
 export { OBSERVATIONS_MAX, type ObservationStream } from './runtime/observability/observations.ts'
 export type {
   Observation,

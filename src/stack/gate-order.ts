@@ -6,7 +6,7 @@ import type { ServiceJson } from '../api/services/service-json.ts'
 import { deviceOptions } from '../store/specs/device-options.ts'
 import type { ServiceSpec } from '../store/specs/spec.ts'
 import type { ServiceStep, Step } from './steps.ts'
-import { conflictsWith, portName, portsOf } from './port-moves.ts'
+import { conflictsWith, portName, portsOf } from './port-conflicts.ts'
 
 export function isGated(step: Step): boolean {
   return (

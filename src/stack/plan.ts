@@ -23,7 +23,7 @@ import {
   leftoverServices,
   leftoverWarning,
 } from './objects.ts'
-import { conflictsWith, portsOf, withoutPorts } from './port-moves.ts'
+import { conflictsWith, portsOf, withoutPorts } from './port-conflicts.ts'
 import type { FileKind, ServiceStep, Step } from './steps.ts'
 import { deviceOptions } from '../store/specs/device-options.ts'
 import { hostExposures, kernelOptions } from '../store/specs/kernel-options.ts'

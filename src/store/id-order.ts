@@ -6,7 +6,7 @@ interface Identified {
 }
 
 /** Number of objects that can be sorted or indexed in a few milliseconds on a slow machine. */
-export const OBJECTS_PER_TURN = 2_000
+export const OBJECTS_PER_SLICE = 2_000
 
 /** Compares IDs by code unit, which is the same on every machine because it ignores the locale. */
 export function byId(a: Identified, b: Identified): number {
@@ -22,10 +22,10 @@ export async function sortGradually<T extends Identified>(
   objects: readonly T[],
   prefixLength = 0,
 ): Promise<readonly T[]> {
-  if (objects.length <= OBJECTS_PER_TURN) return objects.toSorted(byId)
+  if (objects.length <= OBJECTS_PER_SLICE) return objects.toSorted(byId)
   const groups = new Map<string, T[]>()
   for (const [position, object] of objects.entries()) {
-    if (position % OBJECTS_PER_TURN === 0) await setImmediate()
+    if (position % OBJECTS_PER_SLICE === 0) await setImmediate()
     const character = object.id.charAt(prefixLength)
     const group = groups.get(character)
     if (group === undefined) groups.set(character, [object])

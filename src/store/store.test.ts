@@ -7,7 +7,7 @@ import * as fc from 'fast-check'
 import { decodeTransaction, encodeTransaction } from './codec.ts'
 import { requiredFormat } from './features.ts'
 import { FIRST_FORMAT } from './format.ts'
-import { OBJECTS_PER_TURN } from './id-order.ts'
+import { OBJECTS_PER_SLICE } from './id-order.ts'
 import { readSnapshot, writeSnapshot } from './snapshot.ts'
 import { StoreStateMachine } from './state-machine.ts'
 import {
@@ -106,7 +106,7 @@ test('every index of tasks agrees with a scan, whenever it is first queried', (t
 test('a large table is written to a snapshot in order, and restored in one step', async (t) => {
   const store = new Store()
   // Some IDs are prefixes of others, and all have the same first character.
-  const ids = Array.from({ length: 2.5 * OBJECTS_PER_TURN }, (_, n) => `r${(n * 7_919) % 10_007}`)
+  const ids = Array.from({ length: 2.5 * OBJECTS_PER_SLICE }, (_, n) => `r${(n * 7_919) % 10_007}`)
   const table = 'localRepositories'
   writeTo(store, ...['r', ...ids].map((id): Action => ({ type: 'create', table, object: { id } })))
   const image = await readSnapshot(writeSnapshot(store.image()))

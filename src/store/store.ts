@@ -12,7 +12,7 @@ import { performAction } from './transactions/actions.ts'
 import type { AuditEvent } from './audit/audit-event.ts'
 import { recordAuditEvent } from './audit/audit.ts'
 import { formatOf } from './format.ts'
-import { OBJECTS_PER_TURN, byId } from './id-order.ts'
+import { OBJECTS_PER_SLICE, byId } from './id-order.ts'
 import { Staging, type EntryStamp } from './transactions/staging.ts'
 import { Table } from './table.ts'
 import { TABLES, definitionOf, tableNames } from './tables.ts'
@@ -206,7 +206,7 @@ export class Store implements StoreView {
       for (const object of image.tables.get(name) ?? []) {
         table.put(object)
         count += 1
-        if (count % OBJECTS_PER_TURN === 0) await setImmediate()
+        if (count % OBJECTS_PER_SLICE === 0) await setImmediate()
       }
     }
     this.#replace(tables, image)

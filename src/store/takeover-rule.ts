@@ -98,8 +98,11 @@ export interface RuleMemory extends BranchFigures {
   readonly hasOldPartner?: boolean | undefined
 }
 
-/** `await-partner` starts nothing, but leaves a running task alone. */
-export type Verdict = 'run' | 'await-partner' | 'hand-over' | 'stand-by'
+/**
+ * `await-partner` starts nothing, but leaves a running task alone. `yield` stops the primary's task
+ * for a requested takeover.
+ */
+export type Verdict = 'run' | 'await-partner' | 'yield' | 'stand-by'
 
 export class TakeoverRule {
   readonly #nodeId: string
@@ -125,7 +128,7 @@ export class TakeoverRule {
   #contestSinceMs: number | undefined
   #isContesting = false
   #runsOwnBranch = false
-  #isHandingOver = false
+  #isYielding = false
 
   constructor(pair: Pair, own: RuleMemory & { readonly nodeId: string }, nowMs: number) {
     this.#nodeId = own.nodeId
@@ -237,7 +240,7 @@ export class TakeoverRule {
   /** Adds the requests since the last call. `count` is undefined if they cannot be counted. */
   onRequests(count: number | undefined): void {
     // The final copy covers what the task did before it stopped.
-    if (!this.#isHandingOver) this.#ledger.addRequests(count)
+    if (!this.#isYielding) this.#ledger.addRequests(count)
   }
 
   /** Call it if the kernel has kept counting requests since the previous daemon. */
@@ -273,8 +276,8 @@ export class TakeoverRule {
     this.#ledger.advance({ isServing, isHeard, isAlone, isPartnerServing }, nowMs)
     if (!this.isPrimary) return this.#decideAsStandby(situation, nowMs)
     const partner = this.partner(nowMs)
-    this.#isHandingOver = partner?.turn === this.#turn && partner.request !== undefined
-    if (this.#isHandingOver) return 'hand-over'
+    this.#isYielding = partner?.turn === this.#turn && partner.request !== undefined
+    if (this.#isYielding) return 'yield'
     return this.#isAwaitingPartner(nowMs) ? 'await-partner' : 'run'
   }
 
@@ -381,7 +384,7 @@ export class TakeoverRule {
     if (turn <= this.#turn) return
     this.#turn = turn
     this.#contestSinceMs = undefined
-    this.#isContesting = this.#isHandingOver = false
+    this.#isContesting = this.#isYielding = false
     if (!this.isPrimary) this.#ledger.onDeposed()
     else if (this.#ledger.use === undefined) this.#ledger.onCopied(true, nowMs)
     this.#restartWait(nowMs)

@@ -155,8 +155,11 @@ export class VolumeDirectories {
     return rm(this.#recordPath(name), { force: true })
   }
 
-  /** Moves a volume's files aside, runs `afterMove`, and then deletes the files. */
-  async discardFiles({ name, mountpoint }: Volume, afterMove: () => Promise<void>): Promise<void> {
+  /** Moves a volume's files aside, runs `afterRename`, and then deletes the files. */
+  async discardFiles(
+    { name, mountpoint }: Volume,
+    afterRename: () => Promise<void>,
+  ): Promise<void> {
     const [mounted] = await mountsIn(mountpoint)
     if (mounted !== undefined) {
       const message = `remove ${name}: something is mounted at ${mounted}; unmount it first`
@@ -165,7 +168,7 @@ export class VolumeDirectories {
     const removed = this.removedPath(name)
     await makeDirectoryDurably(dirname(removed), 0o700)
     await renameDurably(mountpoint, removed)
-    await afterMove()
+    await afterRename()
     await this.forgetSeeding(name)
     await rm(removed, { recursive: true, force: true })
   }

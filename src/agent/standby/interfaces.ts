@@ -65,7 +65,7 @@ export interface PairCopy {
   readonly keptAs?: readonly string[] | undefined
   /** On a primary: those of {@link keptAs} that the copies of this turn have set aside. */
   readonly newlyKept?: readonly string[] | undefined
-  /** On a primary that hands over: the partner's request, once a final copy has been made. */
+  /** On a primary that yields: the partner's request, once a final copy has been made. */
   readonly granted?: string | undefined
   /** On a standby: its request, if the final copy has failed with {@link error}. */
   readonly refused?: string | undefined

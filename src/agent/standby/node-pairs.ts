@@ -22,7 +22,7 @@ export interface PairComponents extends BaseComponents {
 }
 
 /** Leaves the daemon time to stop before systemd's timeout, which is 90 s in older units. */
-const HAND_OVER_TIMEOUT_MS = 60_000
+const YIELD_TIMEOUT_MS = 60_000
 /** At a shutdown, a standby that is busy or silent gets this long to ask for the task. */
 const ANSWER_WAIT_MS = 15_000
 
@@ -91,14 +91,14 @@ export class NodePairs implements LocalPairs {
   }
 
   /** Resolves when each standby has its final copy and is starting, or is unable to. */
-  async handOver(): Promise<void> {
+  async yieldToStandbys(): Promise<void> {
     const { clock } = this.#components
     for (const side of this.#sides.values()) side.isLeaving = true
-    for (let waitedMs = 0; waitedMs < HAND_OVER_TIMEOUT_MS; waitedMs += HEARTBEAT_MS) {
+    for (let waitedMs = 0; waitedMs < YIELD_TIMEOUT_MS; waitedMs += HEARTBEAT_MS) {
       const isPending = ({ rule, state: { isPrimary, partner, verdict } }: PairSide): boolean => {
         if (!isPrimary || partner?.isLeaving === true) return false
         if (partner === undefined) return rule.silentMs(clock.monotonicMs()) < ANSWER_WAIT_MS
-        return partner.activity === 'idle' && (verdict === 'hand-over' || waitedMs < ANSWER_WAIT_MS)
+        return partner.activity === 'idle' && (verdict === 'yield' || waitedMs < ANSWER_WAIT_MS)
       }
       if (!this.#sides.values().some(isPending)) return
       await delay(clock, HEARTBEAT_MS)

@@ -95,7 +95,7 @@ export class PairSide {
     const { pair, verdict, copy, partner } = this.#state
     const runner = slotActivity(this.#runners).runner
     const isStarted = runner?.status.state === 'starting' || runner?.status.state === 'running'
-    if (!isStarted || verdict === 'stand-by' || verdict === 'hand-over') return undefined
+    if (!isStarted || verdict === 'stand-by' || verdict === 'yield') return undefined
     const heardPartnerId = partner && this.partnerNodeId
     const hasData = copy.state !== 'unneeded'
     return { pairId: pair.id, record: runner.record, hasData, heardPartnerId }
@@ -133,7 +133,7 @@ export class PairSide {
     const partner = this.#partnerName()
     if (verdict === 'run') return undefined
     if (verdict === 'await-partner') return { status: { message: `waiting for ${partner}` } }
-    const message = `${verdict === 'hand-over' ? 'handing over to' : 'standing by for'} ${partner}`
+    const message = `${verdict === 'yield' ? 'handing over to' : 'standing by for'} ${partner}`
     return { status: { message }, stopReason: message }
   }
 
@@ -231,7 +231,7 @@ export class PairSide {
     return failsToStart(this.#runners) && slotActivity(this.#runners).runner?.record.isHeld !== true
   }
 
-  /** Asks the primary, once, to hand over if it is shutting down or the leader wants it to. */
+  /** Asks the primary, once, to yield if it is shutting down or the leader wants it to. */
   #maybeRelieve(): void {
     const { pair, turn, partner, isPrimary } = this.#state
     const isRequested = pair.isRequested === true && pair.turn === turn
@@ -255,7 +255,7 @@ export class PairSide {
     if (isPrimary) return 'this node is already the primary'
     if (this.#request !== undefined) return 'another takeover is in progress'
     const obstacle = this.#taskObstacle()
-    // A primary that hands over makes a new copy.
+    // A primary that yields makes a new copy.
     if (obstacle !== undefined || (partner !== undefined && !acceptsStale)) return obstacle
     if (copy.state !== 'stale') return this.#dataObstacle(copy)
     if (acceptsStale) return undefined

@@ -15,11 +15,11 @@ export function addsTasks(store: StoreView, service: Service, next: ServiceSpec)
   if (isJob(next)) return addsRuns(service, withEffectiveCount(store, next))
   const { spec: current, updateStatus } = service
   const count = replicasOf(withEffectiveCount(store, next, current))
-  // Every update resumes a paused rollout.
-  const resumesRollout = count > 0 && updateStatus?.state.endsWith('paused') === true
+  // Every change to a service resumes its paused update.
+  const resumesUpdate = count > 0 && updateStatus?.state.endsWith('paused') === true
   return (
     count > replicasOf(current) ||
-    resumesRollout ||
+    resumesUpdate ||
     scalesFurther(store, service, next) ||
     (rebalancesAutomatically(next.Labels) && !rebalancesAutomatically(current.Labels))
   )

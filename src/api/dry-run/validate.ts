@@ -3,7 +3,7 @@
  * step does not end the run. A missing image is not an error, so images are resolved only if
  * admission rules need their digests. On request, missing images are listed separately.
  */
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate } from 'node:timers/promises'
 import { isSwarmError } from '../../base/errors.ts'
 import { assertPortsFree } from '../../control/allocator/published-ports.ts'
 import { assertValidMounts } from '../../control/commands/mounts.ts'
@@ -38,7 +38,7 @@ export async function validate(
   const Problems: DryRunProblem[] = []
   for (const [index, step] of steps.entries()) {
     // No step waits for I/O, so a large stack would otherwise hold up Raft's heartbeats.
-    await nextTurn()
+    await setImmediate()
     request.signal.throwIfAborted()
     Problems.push(...(await validator.problemsOf(step, index)))
   }

@@ -1,7 +1,7 @@
 /** The JSON form of a rebalance's progress. */
 import type { Service } from '../../store/tables/services.ts'
 
-export interface MoveJson {
+export interface RebalanceEntryJson {
   readonly Slot: number
   readonly FromNodeID: string
   readonly ToNodeID: string
@@ -17,7 +17,7 @@ export interface RebalanceJson {
   readonly Message: string
   readonly Moved: number
   readonly Failed: number
-  readonly Moves: readonly MoveJson[]
+  readonly Moves: readonly RebalanceEntryJson[]
   readonly StartedAt?: string | undefined
   readonly CompletedAt?: string | undefined
 }
@@ -34,12 +34,12 @@ export function rebalanceJson(service: Service): RebalanceJson | undefined {
     Message: status?.message ?? 'waiting for the leader',
     Moved: status?.moved ?? 0,
     Failed: status?.failed ?? 0,
-    Moves: (status?.moves ?? []).map((move) => ({
-      Slot: move.slot,
-      FromNodeID: move.fromNodeId,
-      ToNodeID: move.toNodeId,
-      TaskID: move.newTaskId,
-      State: move.state,
+    Moves: (status?.moves ?? []).map((entry) => ({
+      Slot: entry.slot,
+      FromNodeID: entry.fromNodeId,
+      ToNodeID: entry.toNodeId,
+      TaskID: entry.newTaskId,
+      State: entry.state,
     })),
   }
 }

@@ -157,7 +157,7 @@ export class RoleReconciler {
       case 'addVoter':
         await raft.addVoter(step.node.id, step.node.peerId, options)
         break
-      case 'moveVotes':
+      case 'replaceVoters':
         await raft.changeMembership(
           [
             ...step.to.map(

@@ -28,11 +28,11 @@ export type RoleStep =
   | { readonly type: 'addLearner' | 'addVoter'; readonly node: Node }
   | { readonly type: 'demoteVoter' | 'removeServer'; readonly id: string }
   | { readonly type: 'transfer' }
-  | VoteMove
+  | VoterReplacement
 
 /** Gives candidates their votes, and takes those of the managers that they replace. */
-interface VoteMove {
-  readonly type: 'moveVotes'
+interface VoterReplacement {
+  readonly type: 'replaceVoters'
   readonly to: readonly Node[]
   readonly from: readonly Node[]
 }
@@ -49,7 +49,7 @@ const ORDER: readonly RoleStep['type'][] = [
   'certify',
   'addLearner',
   'addVoter',
-  'moveVotes',
+  'replaceVoters',
   'demoteVoter',
   'removeServer',
   'uncertify',
@@ -67,7 +67,7 @@ export function roleSteps(
   const nodeIds = new Set(nodes.map((node) => node.id))
   const steps = [
     ...nodes.flatMap((node) => stepsForNode(node, suffrage.get(node.id))),
-    ...voteMoves(nodes, (id) => suffrage.get(id) === 'voter'),
+    ...voterReplacements(nodes, (id) => suffrage.get(id) === 'voter'),
     ...group.servers
       .filter(({ id }) => !nodeIds.has(id))
       .map(({ id }): RoleStep => ({ type: 'removeServer', id })),
@@ -89,7 +89,7 @@ export function nextRoleStep(
 /** Returns the node that a step applies to, or undefined for a leadership transfer. */
 export function targetNodeId(step: RoleStep): string | undefined {
   if ('node' in step) return step.node.id
-  if (step.type === 'moveVotes') return step.to[0]?.id
+  if (step.type === 'replaceVoters') return step.to[0]?.id
   return 'id' in step ? step.id : undefined
 }
 
@@ -110,20 +110,23 @@ function stepsForNode(node: Node, suffrage: Server['suffrage'] | undefined): Rol
   return steps
 }
 
-function voteMoves(nodes: readonly Node[], isVoter: (id: string) => boolean): VoteMove[] {
+function voterReplacements(
+  nodes: readonly Node[],
+  isVoter: (id: string) => boolean,
+): VoterReplacement[] {
   const to = nodes.filter(({ id, promotion }) => promotion !== undefined && !isVoter(id))
   if (to.length === 0) return []
   const replaced = new Set(to.map(({ promotion }) => promotion?.replaces))
   const from = nodes.filter(({ id }) => replaced.has(id) && isVoter(id))
-  return [{ type: 'moveVotes', to, from }]
+  return [{ type: 'replaceVoters', to, from }]
 }
 
 function isAllowed(step: RoleStep, group: Group): boolean {
   switch (step.type) {
     case 'addVoter':
       return isCaughtUp(step.node, group.progressOf(step.node.id))
-    case 'moveVotes':
-      return isSafeMove(step, group)
+    case 'replaceVoters':
+      return isSafeReplacement(step, group)
     case 'demoteVoter':
     case 'removeServer':
       return keepsQuorum(step.id, group)
@@ -150,7 +153,7 @@ function isCaughtUp(node: Node, progress: MemberProgress | undefined): boolean {
 }
 
 /** Whether the candidates are ready, and the new voters would have a quorum without any one. */
-function isSafeMove({ to, from }: VoteMove, group: Group): boolean {
+function isSafeReplacement({ to, from }: VoterReplacement, group: Group): boolean {
   const isReady = (node: Node): boolean =>
     node.spec.Role === 'manager' &&
     node.certificate !== undefined &&

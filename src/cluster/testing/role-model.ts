@@ -54,7 +54,7 @@ export class RoleModel<T extends StoreView = StoreView> {
     if (step?.type === 'certify') this.put({ ...step.node, ...CERTIFIED })
     if (step?.type === 'addVoter') this.voters.add(step.node.id)
     if (step?.type === 'demoteVoter') this.voters.delete(step.id)
-    if (step?.type === 'moveVotes') {
+    if (step?.type === 'replaceVoters') {
       for (const { id } of step.to) this.voters.add(id)
       for (const { id } of step.from) this.voters.delete(id)
     }

@@ -8,7 +8,7 @@ import type { SealedSpecs } from '../keys/sealed-specs.ts'
 import { migrationStep } from './migrations.ts'
 import { assertMayRaiseFormat, suspendingRollout } from './suspension.ts'
 
-const TURN = { nodeId: 'n0', attemptId: 'a' }
+const ATTEMPT = { nodeId: 'n0', attemptId: 'a' }
 
 function storeWith(fields: Partial<ReleaseRollout>, versions = ['0.3.0', '0.4.0']): StoreView {
   const { store } = new Replica()
@@ -30,7 +30,7 @@ test('a rollout suspends changes until it has succeeded and no node is on trial'
   t.true(suspends({ state: 'running' }, ['0.4.0']))
   t.true(suspends({ state: 'stopped' }))
   t.false(suspends({ state: 'succeeded' }))
-  t.true(suspends({ state: 'succeeded', turn: TURN }))
+  t.true(suspends({ state: 'succeeded', turn: ATTEMPT }))
   t.true(suspends({ state: 'cancelled' }))
   t.false(suspends({ state: 'cancelled' }, ['0.3.0', 'not a version']))
   t.false(suspends({ state: 'cancelled' }, ['0.4.0', '0.5.0']))
@@ -47,7 +47,7 @@ test('--force overrides a stopped rollout, but not one with a possible trial', (
   const raise = (fields: Partial<ReleaseRollout>, force: boolean) => () =>
     assertMayRaiseFormat(storeWith(fields), { force })
   t.throws(raise({ state: 'running' }, true), { message: /is in progress/ })
-  t.throws(raise({ state: 'cancelled', turn: TURN }, true), { message: /is in progress/ })
+  t.throws(raise({ state: 'cancelled', turn: ATTEMPT }, true), { message: /is in progress/ })
   t.throws(raise({ state: 'stopped' }, false), { message: /is unfinished.*--force$/ })
   t.notThrows(raise({ state: 'stopped' }, true))
   t.notThrows(raise({ state: 'succeeded' }, false))

@@ -8,7 +8,7 @@ import { NS_PER_MS } from '../../base/numbers.ts'
 import { features } from '../../store/features.ts'
 import { siteOf } from '../../store/specs/node-labels.ts'
 import { LEFT_MESSAGE, SILENT_MESSAGE, type Node } from '../../store/tables/nodes.ts'
-import { ROLLOUT_ID, turnLimitMs } from '../../store/tables/release-rollout.ts'
+import { ROLLOUT_ID, attemptLimitMs } from '../../store/tables/release-rollout.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import { usedRanges } from '../allocator/networks.ts'
 import { mayReturn } from '../model/node-condition.ts'
@@ -251,7 +251,7 @@ export class NodePlanner {
   #graceMs(plan: Plan, nodeId: string): number {
     const graceMs = downGraceMs(plan)
     const rollout = plan.store.get('releaseRollouts', ROLLOUT_ID)
-    if (rollout?.turn?.nodeId === nodeId) return Math.max(turnLimitMs(rollout), graceMs)
+    if (rollout?.turn?.nodeId === nodeId) return Math.max(attemptLimitMs(rollout), graceMs)
     const isRestarting = this.#reachability.isRestarting?.(nodeId) === true
     return isRestarting ? Math.max(NODE_RESTART_GRACE_MS, graceMs) : graceMs
   }

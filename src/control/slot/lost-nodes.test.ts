@@ -1,7 +1,7 @@
 /* Tests the cleanup after a node has died or been removed. */
 import test from 'ava'
 import type { Service } from '../../store/tables/services.ts'
-import { turnLimitMs } from '../../store/tables/release-rollout.ts'
+import { attemptLimitMs } from '../../store/tables/release-rollout.ts'
 import { rolloutDraft, serviceSpec } from '../../store/testing/fixtures.ts'
 import { removeNetwork } from '../commands/network-commands.ts'
 import { NODE_DOWN_GRACE_MS, NODE_RESTART_GRACE_MS } from '../planner/node-planner.ts'
@@ -216,7 +216,7 @@ test('a node keeps its tasks during its turn in a rollout, but not for longer', 
   const { swarm, id } = await swarmWithDeadNode(100, new FakeSwarm())
   const object = rolloutDraft({ turn: { nodeId: 'n2', attemptId: 'a' } })
   swarm.write([{ type: 'create', table: 'releaseRollouts', object }])
-  await swarm.settle(turnLimitMs(object) - 2_000)
+  await swarm.settle(attemptLimitMs(object) - 2_000)
   t.is(swarm.store.get('nodes', 'n2')?.status.state, 'ready')
   t.is(swarm.tasks(id).length, 3)
   await swarm.settle(4_000)

@@ -176,7 +176,7 @@ export class FakeFleet {
   #maybeGrant(node: FakeNode, side: FakePairSide): void {
     const { partner, heard } = this.#partnerOf(node, side)
     const { request } = side
-    if (request === undefined || heard?.verdict !== 'hand-over' || heard.granted === request) return
+    if (request === undefined || heard?.verdict !== 'yield' || heard.granted === request) return
     const { contents, failure } = this.disks
     const key = slotKey(side.pair)
     if ([...partner.started, ...node.started].some((task) => slotKey(task) === key)) return

@@ -20,7 +20,7 @@ import type { FakeVolumes } from './fake-volumes.ts'
 
 const RESTART_DELAY_MS = 5_000
 
-const STOPPING_VERDICTS = new Set(['stand-by', 'hand-over'])
+const STOPPING_VERDICTS = new Set(['stand-by', 'yield'])
 
 const NEXT_STATE: Partial<Record<TaskState, TaskState>> = {
   assigned: 'preparing',
@@ -195,7 +195,7 @@ export class FakeNode {
   #needsPrimary(task: Task): boolean {
     const names = this.#volumes.namesOf(task)
     return this.sides.entries().some(([key, { rule, verdict }]) => {
-      const mayRun = rule.isPrimary && verdict !== 'hand-over'
+      const mayRun = rule.isPrimary && verdict !== 'yield'
       const paired = this.tasksIn(key).flatMap((other) => this.#volumes.namesOf(other))
       return key !== slotKey(task) && !mayRun && names.some((n) => paired.includes(n))
     })

@@ -80,7 +80,7 @@ export class FakePairSide {
     const { request: id } = this
     const request = id === undefined ? undefined : { id, acceptsStale: false, needsGrant: true }
     this.verdict = this.rule.decide({ activity: this.activity, data: this.#data, request }, nowMs)
-    if (this.verdict !== 'hand-over') this.granted = undefined
+    if (this.verdict !== 'yield') this.granted = undefined
     if (!this.pair.isRequested || this.pair.turn !== this.rule.turn || this.rule.isPrimary)
       this.#relief = undefined
     else this.#relief ??= { id: String(nowMs), untilMs: nowMs + RELIEF_TIMEOUT_MS }

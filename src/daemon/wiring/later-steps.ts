@@ -3,7 +3,7 @@ import type { AnyFeature } from '../feature.ts'
 import * as featureList from '../features.ts'
 
 export { buildApiComponents, openApi } from './api.ts'
-export { handOverAtShutdown } from './standbys.ts'
+export { yieldAtShutdown } from './standbys.ts'
 export { openSwarm, resumeSwarm } from './swarm.ts'
 
 export const FEATURES: readonly AnyFeature[] = Object.values(featureList)

@@ -31,7 +31,7 @@ export function partnerSupport(
 }
 
 /** Call it before anything else stops, because the final copies need the whole daemon. */
-export async function handOverAtShutdown(agent: Agent | undefined): Promise<void> {
+export async function yieldAtShutdown(agent: Agent | undefined): Promise<void> {
   if (agent === undefined || agent.controls.pairs().length === 0) return
-  if (await isHostStopping()) await agent.handOver()
+  if (await isHostStopping()) await agent.yieldToStandbys()
 }

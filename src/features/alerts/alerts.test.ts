@@ -84,7 +84,7 @@ test('a problem that keeps returning has to stay away for longer', async (t) => 
   t.deepEqual(swarm.history().slice(5), ['resolved n1', 'firing n1', 'resolved n1'])
 })
 
-test('a rollout is reported only once it has waited too long for one task', async (t) => {
+test('an update is reported only once it has waited too long for one task', async (t) => {
   const swarm = new SimulatedManagers()
   const missing = problem('web', 'replicas-missing')
   await swarm.run([missing], 40_000)
@@ -94,7 +94,7 @@ test('a rollout is reported only once it has waited too long for one task', asyn
   t.deepEqual(swarm.history(), ['firing web'])
 })
 
-test('a rollout with failing tasks does not postpone the alert', async (t) => {
+test('an update with failing tasks does not postpone the alert', async (t) => {
   const swarm = new SimulatedManagers()
   const missing = problem('web', 'replicas-missing')
   await swarm.run([{ ...missing, AwaitedTask: 'a' }], 40_000)

@@ -141,7 +141,7 @@ test('a constant load settles near the target and never reverses direction', (t)
   t.notThrows(() => fc.assert(property, { numRuns: 500 }))
 })
 
-test('no load causes a decision during a rollout or right after an update', (t) => {
+test('no load causes a decision during an update or right after it', (t) => {
   const states = fc.constantFrom('updating', 'paused', 'rollback_started', 'rollback_paused')
   const property = fc.property(scenarios, totalLoad, states, ({ policy, first }, total, state) => {
     const steady = input(policy, measured(first, total))

@@ -36,7 +36,7 @@ export interface ScalingInput {
   readonly service: Pick<Service, 'spec' | 'updateStatus' | 'canary'>
   readonly policy: AutoscalePolicy
   readonly replicas: readonly Replica[]
-  /** Whether the spec has changed since the previous round. Its rollout may not have begun yet. */
+  /** Whether the spec has changed since the previous round. Its update may not have begun yet. */
   readonly isNewSpec: boolean
   readonly lowLoad: LowLoad | undefined
   readonly nowMs: number
@@ -55,7 +55,7 @@ export interface ScalingPlan extends Verdict {
   readonly measured: number
 }
 
-const ROLLOUT_STATES: Readonly<Record<string, string>> = {
+const UPDATE_STATES: Readonly<Record<string, string>> = {
   updating: 'an update is in progress',
   paused: 'the update is paused; update the service again or roll it back',
   rollback_started: 'a rollback is in progress',
@@ -93,11 +93,11 @@ function rounded(load: ResourceLoad): ResourceLoad {
 function judge(input: ScalingInput, demand: Demand): Verdict {
   const { service, policy } = input
   const from = replicasOf(service.spec)
-  const rollout = ROLLOUT_STATES[service.updateStatus?.state ?? '']
+  const update = UPDATE_STATES[service.updateStatus?.state ?? '']
   // A canary phase may last for days, and replaces no task unless it is updating.
   const isHeld = service.canary !== undefined && service.canary.state !== 'updating'
-  if (rollout !== undefined && service.updateStatus?.isLate !== true && !isHeld)
-    return { reason: `not scaling, because ${rollout}` }
+  if (update !== undefined && service.updateStatus?.isLate !== true && !isHeld)
+    return { reason: `not scaling, because ${update}` }
   if (withinRange(policy, from) !== from) {
     const reason = `the count was outside min:${policy.min} and max:${policy.max}`
     return decide({ from, to: withinRange(policy, from), loads: [], reason })

@@ -2,7 +2,7 @@
  * Checks the repositories of this node's backups at intervals, with or without a leader.
  *
  * Nodes that share a server need only one check between them. Nobody is elected for it: each waits
- * for its turn, and skips the check if another has reported one by then.
+ * according to its position, and skips the check if another has reported one by then.
  */
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
@@ -29,10 +29,10 @@ const BUDGETS = {
 const RECHECKS = 6
 /** A link may be down for a while, so this many failures in a row are not reported. */
 const SILENT_FAILURES = 3
-/** The time between two passes, between the turns of two nodes, and before the first retry. */
+/** The time between two passes, between the checks of two nodes, and before the first retry. */
 const STEP_MS = 10 * 60_000
-/** In a larger swarm, the remaining nodes share the last turn. */
-const TURNS_MAX = 36
+/** In a larger swarm, the remaining nodes share the last position. */
+const POSITION_MAX = 36
 
 export interface CheckComponents extends ClockAndLog {
   readonly nodeId: string
@@ -121,11 +121,11 @@ export class CheckSchedule implements LoopBody {
     }
     const sinceMs = this.#dueSinceMs.get(secretId) ?? nowMs
     this.#dueSinceMs.set(secretId, sinceMs)
-    const turn = [...new Set(sharers.map(({ nodeId }) => nodeId))].indexOf(backup.nodeId)
-    return nowMs - sinceMs >= Math.min(turn, TURNS_MAX) * STEP_MS
+    const position = [...new Set(sharers.map(({ nodeId }) => nodeId))].indexOf(backup.nodeId)
+    return nowMs - sinceMs >= Math.min(position, POSITION_MAX) * STEP_MS
   }
 
-  /** Returns the backups whose checks can replace this one's, in the order of their turns. */
+  /** Returns the backups whose checks can replace this one's, in the order of their positions. */
   #sharers(backup: Backup): Backup[] {
     const { store, isLocal } = this.#components
     if (isLocal(backup)) return []

@@ -8,15 +8,15 @@ import { ServiceFixture, port } from '../../network/testing/service-fixture.ts'
 import { FLOATING_LABEL } from '../../store/specs/floating-label.ts'
 import type { Limitation } from '../../store/tables/node-limitations.ts'
 import { nodeDraft } from '../../store/testing/fixtures.ts'
-import { CALM_MS, HAND_OVER_WAIT } from './hand-over.ts'
+import { CALM_MS, YIELD_WAIT } from './yield-timer.ts'
 import { PORTS_METHOD } from './methods.ts'
 import { PortCheck, SAMPLE_MS } from './port-check.ts'
 import { isOutranked, type Candidate } from './ranking.ts'
 
 const ADDRESS = '10.0.0.50'
 const [WEB, DB] = ['8080/tcp', '5432/tcp']
-/** Long enough for the nodes to notice a change, and for a first hand-over. */
-const SETTLE_MS = HAND_OVER_WAIT.minMs + 3 * SAMPLE_MS
+/** Long enough for the nodes to notice a change, and for the holder to yield once. */
+const SETTLE_MS = YIELD_WAIT.minMs + 3 * SAMPLE_MS
 
 interface Member {
   readonly replica: ServiceFixture
@@ -96,7 +96,7 @@ class Site {
   }
 }
 
-test('a hand-over closes no port, and some node is always willing to hold the address', (t) => {
+test('yielding closes no port, and some node is always willing to hold the address', (t) => {
   const ports = ['a', 'b', 'c']
   const node = fc.record({ served: fc.subarray(ports), index: fc.nat(3) })
   const property = fc.property(fc.array(node, { minLength: 1, maxLength: 5 }), (nodes) => {
@@ -131,7 +131,7 @@ test('brief gaps do not move the address', async (t) => {
   const site = new Site([WEB], [WEB])
   for (const node of [0, 1, 0, 0, 1]) {
     site.node(node).served = []
-    await site.run(HAND_OVER_WAIT.minMs - SAMPLE_MS)
+    await site.run(YIELD_WAIT.minMs - SAMPLE_MS)
     site.node(node).served = [WEB]
     await site.run(SAMPLE_MS)
   }

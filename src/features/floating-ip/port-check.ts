@@ -14,7 +14,7 @@ import { confirmsPrimary } from '../../store/specs/standby.ts'
 import type { LimitationReporter } from '../../store/tables/node-limitations.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { LastingFailures, reportFailures, type Failure } from './failures.ts'
-import { HAND_OVER_WAIT, HandOver } from './hand-over.ts'
+import { YIELD_WAIT, YieldTimer } from './yield-timer.ts'
 import { PORTS_METHOD, type NodePorts } from './methods.ts'
 import { closedPortsFailure, publishedOn } from './published-ports.ts'
 import { isBehind, isOutranked, type Candidate } from './ranking.ts'
@@ -50,9 +50,9 @@ interface Answer {
 
 export class PortCheck {
   readonly #components: Components
-  readonly #failures = new LastingFailures(HAND_OVER_WAIT.minMs)
+  readonly #failures = new LastingFailures(YIELD_WAIT.minMs)
   /** By address. */
-  readonly #handOvers = new Map<string, HandOver>()
+  readonly #yieldTimers = new Map<string, YieldTimer>()
   /** The addresses that this node would lose to a partner from which it is cut off. */
   readonly #deferred = new Set<string>()
   #answers: readonly Answer[] = []
@@ -67,7 +67,7 @@ export class PortCheck {
   }
 
   isYielding(address: string): boolean {
-    return this.#deferred.has(address) || this.#handOvers.get(address)?.state === 'yielding'
+    return this.#deferred.has(address) || this.#yieldTimers.get(address)?.state === 'yielding'
   }
 
   answer({ hasChanged }: { readonly hasChanged: boolean }): NodePorts {
@@ -85,11 +85,11 @@ export class PortCheck {
     const candidates = candidatesIn(own, '')
     const failures = candidates.flatMap((candidate) => this.#compare(candidate))
     reportFailures(limitations, TOPIC, this.#failures.confirm(failures, clock.monotonicMs()))
-    for (const address of this.#handOvers.keys())
+    for (const address of this.#yieldTimers.keys())
       if (!candidates.some((entry) => entry.address === address))
-        for (const each of [this.#handOvers, this.#deferred]) each.delete(address)
-    // A hand-over must not rest on an old answer.
-    this.#mustAsk ||= this.#handOvers.values().some(({ state }) => state === 'waiting')
+        for (const each of [this.#yieldTimers, this.#deferred]) each.delete(address)
+    // A node must not yield because of an old answer.
+    this.#mustAsk ||= this.#yieldTimers.values().some(({ state }) => state === 'waiting')
     return SAMPLE_MS
   }
 
@@ -199,9 +199,9 @@ export class PortCheck {
   #step({ address, isHeld }: Candidate, shouldYield: boolean, defers: boolean): void {
     const { clock, log, onDecision } = this.#components
     const wasYielding = this.isYielding(address)
-    const handOver = this.#handOvers.get(address) ?? new HandOver()
-    this.#handOvers.set(address, handOver)
-    handOver.step({ isOutranked: shouldYield, isHeld }, clock.monotonicMs())
+    const timer = this.#yieldTimers.get(address) ?? new YieldTimer()
+    this.#yieldTimers.set(address, timer)
+    timer.step({ isOutranked: shouldYield, isHeld }, clock.monotonicMs())
     if (defers) this.#deferred.add(address)
     else this.#deferred.delete(address)
     if (this.isYielding(address) === wasYielding) return

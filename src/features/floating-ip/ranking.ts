@@ -3,7 +3,7 @@
  *
  * Invariants:
  * - A holder is outranked only by a node that serves every port that it does, and a backup that
- *   lacks one of the holder's ports is outranked too. A hand-over therefore closes no port.
+ *   lacks one of the holder's ports is outranked too. Yielding therefore closes no port.
  * - At least one node is not outranked, and a port that no node serves changes nothing.
  */
 import type { NodePorts } from './methods.ts'

@@ -14,7 +14,7 @@ export async function waitForRollout(
       const { Rollout: rollout } = await client.request('GET /skein/rollout')
       obstacle = rollout?.Settled === false ? `the upgrade to ${rollout.Version} to end` : undefined
     } catch (error) {
-      // The manager may be restarting for its turn. Any other cause fails the command's next step.
+      // The manager may be restarting to upgrade. Any other cause fails the command's next step.
       if (!(error instanceof ApiError || error instanceof ConnectionError)) throw error
     }
     return obstacle

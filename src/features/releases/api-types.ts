@@ -6,7 +6,7 @@ export type NodePhase =
   /** The node has not begun to fetch the release, or has not answered yet. */
   | 'pending'
   | 'fetching'
-  /** The node has the release and waits for its turn. */
+  /** The node has the release and waits to be upgraded. */
   | 'ready'
   | 'restarting'
   | 'on-trial'

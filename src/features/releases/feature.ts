@@ -158,7 +158,7 @@ export function rolloutLoop(
     runsOn: 'leader',
     wakesOn: ['releaseRollouts', 'nodes', 'trust'],
     subscribe: (wake) => member.mesh.onPeer(wake),
-    // A node's turn has a deadline, so a failed step is retried soon.
+    // A node's attempt has a deadline, so a failed step is retried soon.
     backoff: { minMs: 100, maxMs: 500 },
     // The body remembers why nodes could not be upgraded, so it stays for the whole term.
     isNeeded: (isRunning) => isRunning || hasWork(member),

@@ -1,9 +1,9 @@
 /**
- * Batches small writes to a stream. Chunks written in the same event loop turn, or while a write is
- * in progress, are sent together. Sending a single report costs about as much as sending a 64 KiB
- * batch.
+ * Batches small writes to a stream. Chunks written in the same event loop iteration, or while a
+ * write is in progress, are sent together. Sending a single report costs about as much as sending a
+ * 64 KiB batch.
  */
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate } from 'node:timers/promises'
 
 /** Once this many bytes are buffered, `write` waits for them to be flushed. */
 export const BATCH_BYTES_MAX = 64 * 1024
@@ -38,7 +38,7 @@ export class BatchWriter {
 
   async #drain(): Promise<void> {
     try {
-      await nextTurn()
+      await setImmediate()
       while (this.#pending.length > 0) {
         const chunk = Buffer.concat(this.#pending, this.#pendingBytes)
         this.#pending = []

@@ -7,7 +7,7 @@ import type { Entry } from '../../volumes/scanning/entry.ts'
 import { PlannedPack } from './planned-pack.ts'
 import type { ReceivedChunks } from './received-chunks.ts'
 import {
-  HASHED_BYTES_PER_TURN,
+  HASHED_BYTES_PER_SLICE,
   SEGMENT_BYTES,
   byIndex,
   chunksOf,
@@ -17,7 +17,7 @@ import {
 } from '../../volumes/scanning/segments.ts'
 import type { VolumeReader } from './volume-reader.ts'
 
-const STEPS_PER_TURN = 2_000
+const STEPS_PER_SLICE = 2_000
 
 /** The states of a chunk that is not in the existing volume. */
 const MISSING = 0
@@ -42,8 +42,8 @@ export class ChunkPlan {
   readonly #findOldFile: (path: string) => Entry | undefined
   /** The changed chunks that have not arrived: their state, or where the volume has them. */
   readonly #locations = new PackedMap<ChunkLocation | typeof MISSING | typeof REQUESTED>()
-  readonly #slices = new StepSlices(STEPS_PER_TURN)
-  readonly #hashing = new StepSlices(HASHED_BYTES_PER_TURN)
+  readonly #slices = new StepSlices(STEPS_PER_SLICE)
+  readonly #hashing = new StepSlices(HASHED_BYTES_PER_SLICE)
 
   private constructor(received: ReceivedChunks, findOldFile: (path: string) => Entry | undefined) {
     this.#received = received

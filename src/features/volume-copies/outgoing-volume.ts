@@ -21,7 +21,7 @@ import { currentSummary, summaryOf } from './volume-summary.ts'
 import { layerOfBytes, memoryLayer } from './memory-layer.ts'
 import type { PackPart } from './messages.ts'
 import {
-  HASHED_BYTES_PER_TURN,
+  HASHED_BYTES_PER_SLICE,
   SEGMENT_BYTES,
   chunksOf,
   keyOf,
@@ -36,7 +36,7 @@ import { PACK_BYTES_MAX, PACK_CHUNKS_MAX } from './methods.ts'
 const NO_FILES: Listing = { entries: NO_ENTRIES, skippedFiles: 0 }
 
 /** Each part may need a block of the manifest to be decompressed. */
-const PARTS_PER_TURN = 100
+const PARTS_PER_SLICE = 100
 
 type WantedChunk = Chunk & { readonly entry: Entry }
 
@@ -131,7 +131,7 @@ export class OutgoingVolume implements AsyncDisposable {
     await using reader = new VolumeReader(this.volume.mountpoint)
     const bytes = Buffer.allocUnsafeSlow(sizeBytes)
     const keys: string[] = []
-    const slices = new StepSlices(HASHED_BYTES_PER_TURN)
+    const slices = new StepSlices(HASHED_BYTES_PER_SLICE)
     let end = 0
     reader.expect(wanted.flatMap(({ entry, key }) => (this.#spoolOffsets.has(key) ? [] : entry)))
     for (const { entry, key, offset, sizeBytes: length } of wanted) {
@@ -174,7 +174,7 @@ export class OutgoingVolume implements AsyncDisposable {
     if (parts.reduce((sum, { chunks }) => sum + chunks.length, 0) > PACK_CHUNKS_MAX)
       throw invalidPack()
     const wanted: WantedChunk[] = []
-    const slices = new StepSlices(PARTS_PER_TURN)
+    const slices = new StepSlices(PARTS_PER_SLICE)
     for (const part of parts) {
       const entry = this.#listing.entries.at(part.entry)
       const segment = entry?.segments[part.segment]

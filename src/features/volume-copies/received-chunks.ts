@@ -12,7 +12,7 @@ import type { ChunkRun } from '../../image/chunks/transfer/frame.ts'
 import type { DiskReserve } from '../../image/storage/disk-reserve.ts'
 import { BufferedFile } from './buffered-file.ts'
 import {
-  HASHED_BYTES_PER_TURN,
+  HASHED_BYTES_PER_SLICE,
   KEY_BYTES,
   keyOf,
   sizeOfKey,
@@ -125,7 +125,7 @@ export class ReceivedChunks implements AsyncDisposable {
   async #load(name: string): Promise<void> {
     const pack = this.#addPack(Number(name))
     const bytes = await readFile(pack.path)
-    const slices = new StepSlices(HASHED_BYTES_PER_TURN)
+    const slices = new StepSlices(HASHED_BYTES_PER_SLICE)
     for (let offset = KEY_BYTES; offset < bytes.length;) {
       const key = bytes.toString('base64', offset - KEY_BYTES, offset)
       const chunk = bytes.subarray(offset, offset + sizeOfKey(key))

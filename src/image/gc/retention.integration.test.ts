@@ -1,7 +1,7 @@
 /** Tests which images a node keeps, and for how long. */
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { setImmediate as turn } from 'node:timers/promises'
+import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
 import { silentLogger } from '../../base/log.ts'
 import { delay, systemClock } from '../../base/clock.ts'
@@ -69,7 +69,7 @@ class Fixture implements AsyncDisposable {
     for (let elapsedMs = 0; elapsedMs < durationMs; elapsedMs += COLLECTION_INTERVAL_MS) {
       await this.clock.advance(COLLECTION_INTERVAL_MS)
       // The next collection is scheduled when this one finishes.
-      while (this.clock.pending === 0) await turn()
+      while (this.clock.pending === 0) await setImmediate()
     }
   }
 
@@ -182,7 +182,7 @@ test('the parts of an incomplete image are kept for an hour and then deleted', a
   const done = new AbortController()
   const attempt = rejectionOf(node.ensure(`web:1@${digest}`)).finally(() => done.abort())
   while (listStoreFiles(fixture.path).filter((path) => !path.startsWith('ingest')).length < 3)
-    await turn()
+    await setImmediate()
   fixture.network.disconnect('peer')
   while (!done.signal.aborted) {
     await fixture.clock.advance(100)

@@ -21,7 +21,7 @@ import { exportPack, prepareImage, type ExportComponents } from './pack-export.t
 import { assertEnd, framesOfEntry } from './pack-frames.ts'
 import type { ImagePacks, ImportOptions, PackPlan, PreparedImage } from './interfaces.ts'
 
-/** Imports take turns, so one whose client has silently gone must end. */
+/** Imports run one at a time, so one whose client has silently gone must end. */
 const UPLOAD_STALL_MS = 60_000
 
 type Bytes = AsyncIterable<Uint8Array>
@@ -58,7 +58,7 @@ export class LocalImagePacks implements ImagePacks {
 
   async check(body: Bytes, options: ImportOptions): Promise<PackPlan> {
     const catalogue = await decodeMessage(catalogueSchema, (await splitMessage(body)).message)
-    const plan = await this.#inTurn(() => planImport(this.#components, catalogue, options))
+    const plan = await this.#serially(() => planImport(this.#components, catalogue, options))
     return {
       images: plan.images.map(({ reference, digest, isCurrent }) => ({
         reference,
@@ -79,7 +79,7 @@ export class LocalImagePacks implements ImagePacks {
     const { log, events, names, collector } = this.#components
     const { message, rest } = await splitMessage(this.#withStallTimeout(pack))
     const catalogue = await decodeMessage(catalogueSchema, message)
-    const { named, digests } = await this.#inTurn(async () => {
+    const { named, digests } = await this.#serially(async () => {
       const plan = await planImport(this.#components, catalogue, options)
       const roots = plan.images.filter(({ isCurrent }) => !isCurrent).map(({ digest }) => digest)
       const store = (): Promise<void> => this.#store(catalogue, plan, rest, options.signal)
@@ -94,7 +94,7 @@ export class LocalImagePacks implements ImagePacks {
   }
 
   /** Runs `work` after the earlier imports, while garbage collection is held off. */
-  #inTurn<T>(work: () => Promise<T>): Promise<T> {
+  #serially<T>(work: () => Promise<T>): Promise<T> {
     return this.#imports.run(() => this.#components.lock.shared(work))
   }
 

@@ -7,7 +7,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
 import { CHUNK_METHODS } from '../chunks/transfer/chunk-protocol.ts'
 import type { DownloadHandler, DownloadHeader, ImagePeers } from '../interfaces.ts'
-import { TURN_METHOD } from '../sites/turn-arbiter.ts'
+import { PERMIT_METHOD } from '../sites/permit-arbiter.ts'
 import { SEARCH_METHODS } from './holder-search.ts'
 import type { MeshMethod, MeshStream, MethodHandler } from '../../base/mesh-method.ts'
 
@@ -17,7 +17,7 @@ const REQUESTS: readonly MeshMethod[] = [
   CHUNK_METHODS.layer,
   SEARCH_METHODS.has,
   SEARCH_METHODS.locate,
-  TURN_METHOD,
+  PERMIT_METHOD,
 ]
 const DOWNLOADS: readonly MeshStream<DownloadHeader>[] = [CHUNK_METHODS.index, CHUNK_METHODS.chunks]
 

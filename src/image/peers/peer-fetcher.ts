@@ -30,7 +30,7 @@ import type { ImagePeers } from '../interfaces.ts'
 import type { ImageAccess } from '../swarm-interfaces.ts'
 import { abortError } from '../single-flight.ts'
 import { bestSourcesFirst, siteNodesToSearch } from '../sites/source-ranks.ts'
-import type { UplinkTurn } from '../sites/uplink-turn.ts'
+import type { UplinkPermit } from '../sites/uplink-permit.ts'
 import { BUSY_PEER_TIMEOUT_MS, RESUME_TIMEOUT_MS, stallWatchdog } from '../stall-watchdog.ts'
 import type { BaseComponents } from '../../base/components.ts'
 import type { MeshMethod, Sent } from '../../base/mesh-method.ts'
@@ -79,7 +79,7 @@ interface BlobRequest {
   readonly onlyPeer?: string
   /** Per-peer failures, for the error message. */
   readonly failures: string[]
-  readonly turn: UplinkTurn | undefined
+  readonly permit: UplinkPermit | undefined
 }
 
 interface Attempt extends BlobRequest {
@@ -117,8 +117,8 @@ export class PeerFetcher implements ImageSource {
   }
 
   /** Claims the site's uplink for `digest`. Returns undefined if this node has no site. */
-  joinTurn(digest: Digest): UplinkTurn | undefined {
-    return this.#exchange.turns.join(digest)
+  joinPermit(digest: Digest): UplinkPermit | undefined {
+    return this.#exchange.permits.join(digest)
   }
 
   /** Measures the download of a layer. Returns undefined if there is none. */
@@ -269,10 +269,10 @@ export class PeerFetcher implements ImageSource {
   async fetchBlob(digest: Digest, sizeBytes: number, signal: AbortSignal): Promise<void> {
     if (this.#store.has(digest)) return
     await this.#store.assertSpaceFor(sizeBytes)
-    using turn = this.joinTurn(digest)
-    await turn?.wait(signal)
+    using permit = this.joinPermit(digest)
+    await permit?.wait(signal)
     const failures: string[] = []
-    const request = { digest, sizeBytes, bannedPeers: new Set<string>(), failures, turn }
+    const request = { digest, sizeBytes, bannedPeers: new Set<string>(), failures, permit }
     const combined = await this.#download(request, signal)
     if (combined.isDone) return
     // A blob assembled from several peers is corrupt, so try each peer on its own from the start.
@@ -386,7 +386,7 @@ export class PeerFetcher implements ImageSource {
       const chunks = this.#components.peers.download(peer, METHODS.blob, request, options)
       for await (const chunk of chunks) {
         watch.extend()
-        download.turn?.onProgress()
+        download.permit?.onProgress()
         if (blob.sizeBytes + chunk.length > sizeBytes) return 'oversized'
         isWriting = true
         await blob.append(chunk)

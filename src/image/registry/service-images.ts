@@ -8,10 +8,10 @@
  * have no link to each other compare their tickets through a hub (`pull-arbiter.ts`).
  *
  * A node draws no ticket if it may not pull (`pull-policy.ts`), or if it failed to reach the
- * registry and still cannot. Otherwise such nodes could take turns and lock out one that can.
+ * registry and still cannot. Otherwise such nodes could alternate and lock out one that can.
  *
  * A node at a site draws a high ticket, so that the image is not uploaded from there if another
- * node can pull it. It also needs the site's turn, so a site pulls once after the timeout.
+ * node can pull it. It also needs the site's permit, so a site pulls once after the timeout.
  */
 import { assert } from '../../base/assert.ts'
 import { backoffMs } from '../../base/backoff.ts'
@@ -296,24 +296,24 @@ export class ServiceImages {
   ): Promise<void> {
     using held = new DisposableStack()
     held.defer(() => this.#tickets.delete(digest))
-    const turn = held.use(this.#components.fetcher?.joinTurn(digest))
-    await turn?.wait(fetch.signal)
+    const permit = held.use(this.#components.fetcher?.joinPermit(digest))
+    await permit?.wait(fetch.signal)
     // Peers may take a long time to send the layers that they have.
-    turn?.setKept(true)
+    permit?.setKept(true)
     // A peer may have finished its pull since it was asked for the image.
     if ((await this.#tryPeers(digest, fetch)) === undefined) return
-    turn?.setKept(false)
+    permit?.setKept(false)
     const { repository } = await this.#find(reference, decision, fetch)
     const { content, progress } = fetch
     const report = progress?.followRegistry(repository.host)
     const onStep: ProgressHandler = (step) => {
-      if (step.progress !== undefined) turn?.onProgress()
+      if (step.progress !== undefined) permit?.onProgress()
       report?.(step)
     }
     const source = new RegistrySource({ ...this.#components, content, repository, onStep })
     await fetchImage({ ...fetch, source }, digest)
     this.#components.log.info({ image: reference, registry: repository.host }, 'image pulled')
-    turn?.setKept(true)
+    permit?.setKept(true)
     fetch.untilUnpacked?.use(held.move())
   }
 

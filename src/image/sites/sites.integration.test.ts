@@ -15,7 +15,7 @@ import { SiteNetwork } from '../testing/site-network.ts'
 import { appLayer, baseLayer, load, open } from '../testing/store-helpers.ts'
 import { TestRegistry } from '../testing/test-registry.ts'
 import { METHODS } from '../peers/peer-protocol.ts'
-import { TURN_METHOD, TURN_STALL_MS, TurnArbiter } from './turn-arbiter.ts'
+import { PERMIT_METHOD, PERMIT_STALL_MS, PermitArbiter } from './permit-arbiter.ts'
 
 const LAYER_BYTES = 300_000
 const randomLayer = () => buildTar([{ path: 'big', content: randomBytes(LAYER_BYTES) }])
@@ -74,11 +74,11 @@ test('a site pulls once when its nodes have given up on a slow pull elsewhere', 
   hub.handle(METHODS.pulling, (_, from) => waiting.add(from).size > 0)
   hub.handle(CHUNK_METHODS.layer, () => null)
   hub.handle(METHODS.resolve, () => null)
-  // The node with the turn spends a long time on the hub before it turns to the registry.
+  // The node with the permit spends a long time on the hub before it tries the registry.
   hub.handle(METHODS.manifest, async (_, from) => {
     if (!claimants.has(from) || slowMs > 0) return null
     const hasPulled = () => registry.count(/blobs/) > 0
-    while (slowMs < 1.5 * TURN_STALL_MS) {
+    while (slowMs < 1.5 * PERMIT_STALL_MS) {
       slowMs += 8_000
       claimants.clear()
       await until(() => claimants.size === 2 || hasPulled())
@@ -87,8 +87,8 @@ test('a site pulls once when its nodes have given up on a slow pull elsewhere', 
     return null
   })
   const peers = network.node('north0')
-  const arbiter = new TurnArbiter({ clock, peers })
-  peers.handle(TURN_METHOD, (claim, from) => {
+  const arbiter = new PermitArbiter({ clock, peers })
+  peers.handle(PERMIT_METHOD, (claim, from) => {
     claimants.add(from)
     return arbiter.claim(claim, from)
   })

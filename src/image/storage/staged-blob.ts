@@ -2,7 +2,7 @@
 import { createHash, type Hash } from 'node:crypto'
 import { constants, createReadStream } from 'node:fs'
 import { open, readFile, rm, type FileHandle } from 'node:fs/promises'
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate } from 'node:timers/promises'
 import { syncPath } from '../../base/durable-file.ts'
 import { SwarmError, asStorageError } from '../../base/errors.ts'
 import { digestFromHex, type Digest } from '../oci/digest.ts'
@@ -90,7 +90,7 @@ export class StagedBlob {
     for (let remaining = sizeBytes; remaining > 0; remaining -= ZEROS.length) {
       this.#hash.update(ZEROS.subarray(0, Math.min(remaining, ZEROS.length)))
       // Yield to the event loop, since a hole may be gigabytes long.
-      await nextTurn()
+      await setImmediate()
     }
     this.#sizeBytes += sizeBytes
     await this.#handle.truncate(this.#sizeBytes)

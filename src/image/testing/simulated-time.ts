@@ -1,6 +1,6 @@
 /** Runs chunk transfers, which do real compression and disk I/O, on a manual clock. */
 import type { Transform } from 'node:stream'
-import { setImmediate as turn } from 'node:timers/promises'
+import { setImmediate } from 'node:timers/promises'
 import { createZstdCompress, createZstdDecompress } from 'node:zlib'
 
 /** The zstd streams that are working. Node does not list them among its active resources. */
@@ -34,7 +34,7 @@ export async function runUntil(
   const end = (): void => done.abort()
   work.then(end, end)
   while (!done.signal.aborted) {
-    await turn()
+    await setImmediate()
     if (!isBusy()) await clock.advance(stepMs)
   }
   await work

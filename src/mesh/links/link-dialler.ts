@@ -19,10 +19,10 @@ const STABLE_SESSION_MS = 2_000
  */
 const DIAL_TIMEOUT_EXTENSIONS_MAX = 3
 /**
- * Number of addresses tried before other links get a turn to dial. The next turn continues with the
+ * Number of addresses tried before other links may dial. The next round continues with the
  * remaining addresses.
  */
-const DIALS_PER_TURN = 2
+const DIALS_PER_ROUND = 2
 /**
  * Head start that a direct dial gets before a tunnel is tried. The node with the larger peer ID
  * waits twice as long.
@@ -188,7 +188,7 @@ export class LinkDialler {
     // Reread the list each time, so that newly learnt addresses come first.
     const nextAddress = (): string | undefined =>
       this.#link.member().addresses.find((address) => !this.#dialled.has(address))
-    for (let dials = 0; dials < DIALS_PER_TURN; dials += 1) {
+    for (let dials = 0; dials < DIALS_PER_ROUND; dials += 1) {
       const address = nextAddress()
       if (address === undefined) break
       this.#dialled.add(address)

@@ -1,5 +1,5 @@
 /**
- * Writes frames to one stream. Frames written in one turn of the event loop are coalesced into
+ * Writes frames to one stream. Frames written in one iteration of the event loop are coalesced into
  * sends of at most 64 KiB. Whatever the stream cannot take stays in a bounded queue until its
  * `drain` event. Coalescing matters because each send is encrypted separately and costs a system
  * call.

@@ -63,7 +63,7 @@ const PENDING_CONNECTIONS_MAX = 4 * HANDSHAKES_PER_SOURCE_MAX
  * which takes seconds on some links.
  */
 export const UPGRADE_TIMEOUT_MS = 10_000
-/** libp2p's timeout for the same steps also covers the wait for a busy node's turn. */
+/** libp2p's timeout for the same steps also covers the wait in a busy node's queue. */
 export const QUEUED_UPGRADE_TIMEOUT_MS = 30_000
 /** Longer than the callers' own timeouts, which can be extended as the handshake progresses. */
 const DIAL_TIMEOUT_MS = 60_000

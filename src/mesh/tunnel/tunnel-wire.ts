@@ -109,7 +109,7 @@ export class TunnelWire extends AbstractMultiaddrConnection {
     this.safeDispatchEvent('drain')
   }
 
-  /** Combines the small writes of one event loop turn into one frame. */
+  /** Combines the small writes of one event loop iteration into one frame. */
   #nextBatch(): Uint8Array {
     const parts: Uint8Array[] = []
     let bytes = 0

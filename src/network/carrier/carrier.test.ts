@@ -1,5 +1,5 @@
 /** Tests which frames a node may send to another, and how frames are queued. */
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -62,11 +62,11 @@ test('a send queue drops its oldest frames when full, and all frames while disco
   })
   const send = (fillByte: number, bytes: number): void => queue.send(Buffer.alloc(bytes, fillByte))
   send(1, 10)
-  await nextTurn()
+  await setImmediate()
   t.is(written.length, 1)
   for (let fillByte = 2; fillByte < 40; fillByte += 1) send(fillByte, 32 * 1024)
   gate.resolve()
-  await nextTurn()
+  await setImmediate()
   const delivered = Buffer.concat(written.slice(1))
   t.is(delivered.length, QUEUED_BYTES_MAX)
   t.is(delivered.at(-1), 39, 'the newest frames are kept')
@@ -75,22 +75,22 @@ test('a send queue drops its oldest frames when full, and all frames while disco
   gate = Promise.withResolvers()
   const { length } = written
   send(50, 10)
-  await nextTurn()
+  await setImmediate()
   gate.reject(new SwarmError('UNAVAILABLE', 'the link is down'))
-  await nextTurn()
+  await setImmediate()
   send(51, 10)
-  await nextTurn()
+  await setImmediate()
   t.is(written.length, length + 1, 'dropped')
   await clock.advance(RETRY_MS)
   gate = Promise.withResolvers()
   send(52, 10)
-  await nextTurn()
+  await setImmediate()
   t.is(written.at(-1)?.at(0), 52)
   t.is(opened, 2)
   queue.close()
   gate.resolve()
   send(53, 10)
-  await nextTurn()
+  await setImmediate()
   t.is(written.at(-1)?.at(0), 52)
 })
 
@@ -108,7 +108,7 @@ test('a send queue closes its stream when idle, and opens another for the next f
   })
   for (const [byte, periods] of [0.9, 0.9, 0.9, 2, 2].entries()) {
     queue.send(Uint8Array.of(byte))
-    await nextTurn()
+    await setImmediate()
     await clock.advance(periods * IDLE_CHECK_MS)
   }
   t.is(events.join(', '), 'open, write 0, write 1, write 2, write 3, close, open, write 4, close')

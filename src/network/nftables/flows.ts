@@ -5,7 +5,7 @@
  * because the retransmitted first packet goes to another backend. Connections through other
  * frontends and directly to the task's address are left alone.
  */
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate } from 'node:timers/promises'
 import { PROTOCOL_NUMBER } from '../netlink/generic/ipvs-layout.ts'
 import {
   decodeConnection,
@@ -83,7 +83,7 @@ async function unwantedConnections(
 ): Promise<Connection[]> {
   const unwanted: Connection[] = []
   for (const [index, message] of (await socket.dump(dumpConnections(filter))).entries()) {
-    if (index % CONNECTIONS_PER_SLICE === CONNECTIONS_PER_SLICE - 1) await nextTurn()
+    if (index % CONNECTIONS_PER_SLICE === CONNECTIONS_PER_SLICE - 1) await setImmediate()
     const connection = decodeConnection(message)
     if (isUnwanted(connection)) unwanted.push(connection)
   }

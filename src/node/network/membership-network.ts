@@ -77,7 +77,7 @@ export class MembershipNetwork {
    * The subnet whose gateway address the resolver was last told to listen on. `done` resolves once
    * it has switched to that address, and never rejects.
    */
-  #resolverMove: { readonly subnet: string | undefined; readonly done: Promise<unknown> } = {
+  #resolverRestart: { readonly subnet: string | undefined; readonly done: Promise<unknown> } = {
     subnet: undefined,
     done: Promise.resolve(),
   }
@@ -241,7 +241,7 @@ export class MembershipNetwork {
   /** Resolves once the replica has been applied, and any failures have been recorded. */
   async settle(signal: AbortSignal): Promise<void> {
     await this.programmed.waitForIndex(this.#components.store.index, { signal })
-    await Promise.all([this.policy?.settle(), this.#resolverMove.done])
+    await Promise.all([this.policy?.settle(), this.#resolverRestart.done])
     if (!this.#isStopped) this.#report(this.#faults())
   }
 
@@ -295,7 +295,7 @@ export class MembershipNetwork {
     this.#unsubscribe?.()
     for (const watch of [...this.#watches, this.#parentWatch]) watch?.stop()
     this.#components.kernel.firewall?.delete(this.#firewallNeeds)
-    await this.#resolverMove.done
+    await this.#resolverRestart.done
     await Promise.all([this.#network.stop(), this.#dns?.close({ permanently: options.remove })])
     const drained = await this.#userspace.drain(options.drainMs)
     const { networks } = this.#components.kernel
@@ -341,8 +341,8 @@ export class MembershipNetwork {
 
   #updateResolver(): void {
     const subnet = this.#components.store.get('nodes', this.#options.nodeId)?.subnet
-    if (this.#dns === undefined || subnet === this.#resolverMove.subnet) return
-    this.#resolverMove = { subnet, done: this.#startResolver() }
+    if (this.#dns === undefined || subnet === this.#resolverRestart.subnet) return
+    this.#resolverRestart = { subnet, done: this.#startResolver() }
   }
 
   async #startResolver(): Promise<void> {

@@ -24,7 +24,7 @@ export function tick(raft: Raft): void {
     // The leader's lease has expired. Forget the leader, or resetting `electionElapsed` above would
     // appear to renew the lease.
     raft.lead = NO_PEER
-    if (isTurnToInform(raft)) informVoters(raft)
+    if (shouldInform(raft)) informVoters(raft)
   }
 }
 
@@ -32,9 +32,9 @@ export function tick(raft: Raft): void {
 const INFORMERS_MAX = 8
 
 /** If hundreds of learners all informed the voters, they would hold up the election. */
-function isTurnToInform({ tracker, options }: Raft): boolean {
-  const turns = Math.ceil(tracker.entries().length / INFORMERS_MAX)
-  return turns <= 1 || options.random.integer(turns) === 0
+function shouldInform({ tracker, options }: Raft): boolean {
+  const groups = Math.ceil(tracker.entries().length / INFORMERS_MAX)
+  return groups <= 1 || options.random.integer(groups) === 0
 }
 
 /**

@@ -8,7 +8,7 @@ export interface DriverHooks {
   readonly onConfiguration: () => void
   readonly onApplied: () => void
   /** Called after the core's output has been processed, which follows every input. */
-  readonly onTurn: () => void
+  readonly onCycle: () => void
   readonly onObservation: (observation: Observation) => void
   /** Handles a command forwarded by another member. Resolves once it is applied locally. */
   readonly onCommand: (command: Uint8Array) => Promise<EntryId>

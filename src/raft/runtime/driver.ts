@@ -1,5 +1,5 @@
 /**
- * Drives the pure core, one turn at a time. It feeds in ticks, messages, proposals and completed
+ * Drives the pure core, one cycle at a time. It feeds in ticks, messages, proposals and completed
  * writes, and dispatches the resulting `Ready`s.
  *
  *   transport ─► step ┐                ┌─► transport        (at once)
@@ -80,7 +80,7 @@ export class Driver<R> implements TransportHandler {
   #soft: SoftState = { lead: NO_PEER, role: 'follower' }
   #status: Status = 'running'
   #stopping: Promise<void> | undefined
-  #turnScheduled = false
+  #cycleScheduled = false
   /** The last log index at the moment this node became leader. */
   leadershipIndex: Index = 0
 
@@ -275,7 +275,7 @@ export class Driver<R> implements TransportHandler {
     this.calls.close(error)
   }
 
-  /** Runs `action` on the core and schedules a turn to process the output. */
+  /** Runs `action` on the core and schedules a cycle to process the output. */
   act(action: () => void): void {
     if (this.#status !== 'running') return
     this.ticker.catchUp()
@@ -283,11 +283,11 @@ export class Driver<R> implements TransportHandler {
     this.schedule()
   }
 
-  /** Schedules a turn in a microtask. All input that arrives before it runs is batched. */
+  /** Schedules a cycle in a microtask. All input that arrives before it runs is batched. */
   schedule(): void {
-    if (this.#turnScheduled || this.#status !== 'running') return
-    this.#turnScheduled = true
-    void Promise.resolve().then(() => this.#turn())
+    if (this.#cycleScheduled || this.#status !== 'running') return
+    this.#cycleScheduled = true
+    void Promise.resolve().then(() => this.#cycle())
   }
 
   onMessage(from: ServerId, message: Message): void {
@@ -313,7 +313,7 @@ export class Driver<R> implements TransportHandler {
    * membership change would block the campaign.
    */
   async #campaignAfterApplying(message: Message): Promise<void> {
-    await Promise.resolve() // Let the pending turn deliver what was just committed.
+    await Promise.resolve() // Let the pending cycle deliver what was just committed.
     await this.#applier.drained()
     this.act(() => this.core.step(message))
   }
@@ -387,14 +387,14 @@ export class Driver<R> implements TransportHandler {
     return this.role !== 'leader' && !this.#options.leaseReads && this.#members.isOnlyVoter
   }
 
-  #turn(): void {
-    this.#turnScheduled = false
+  #cycle(): void {
+    this.#cycleScheduled = false
     if (this.#status !== 'running') return
     this.reads.flush((context) => this.core.readIndex(context))
     if (!this.writer.busy) this.proposals.flush(this.core)
     while (this.isRunning && this.core.hasReady()) this.#handle(this.core.ready())
     this.ticker.reschedule()
-    this.#hooks.onTurn()
+    this.#hooks.onCycle()
   }
 
   #handle(ready: Ready): void {

@@ -104,7 +104,7 @@ export const INFLIGHT_MESSAGES_MAX = 64
 export const INFLIGHT_BYTES_MAX = 8 * MEBIBYTE
 /** Log size at which compaction no longer waits for snapshot transfers. */
 export const LOG_BYTES_MAX = 256 * MEBIBYTE
-/** Time that the state machine may use per event loop turn. */
+/** Time that the state machine may use per event loop iteration. */
 export const APPLY_SLICE_MS = 2
 /** Maximum entries per call to the state machine, so that a time slice can end between calls. */
 export const APPLY_CHUNK_ENTRIES = 64

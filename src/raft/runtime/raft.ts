@@ -23,9 +23,9 @@ import { boundedRead } from './log/bounded-read.ts'
 import { Driver } from './driver.ts'
 import type { DriverHooks } from './driver-hooks.ts'
 import type { DriverStats } from './observability/stats.ts'
-import * as handover from './leadership/handover.ts'
+import * as leadershipChanges from './leadership/leadership-changes.ts'
 import type { SyncStatus } from './leadership/sync-tracker.ts'
-import type { Leadership } from './leadership/handover.ts'
+import type { Leadership } from './leadership/leadership-changes.ts'
 import { LatestValue } from './observability/latest-value.ts'
 import { Listeners } from './observability/listeners.ts'
 import { memberNumber } from './membership/member-numbers.ts'
@@ -438,7 +438,7 @@ export class Raft<R> implements AsyncDisposable {
    */
   async transferLeadership(to?: ServerId, options: CallOptions = {}): Promise<void> {
     this.#assertLeader()
-    await handover.transferLeadership({ raft: this, driver: this.#driver }, to, options)
+    await leadershipChanges.transferLeadership({ raft: this, driver: this.#driver }, to, options)
   }
 
   /**
@@ -448,7 +448,7 @@ export class Raft<R> implements AsyncDisposable {
    */
   async stepDown(options: CallOptions = {}): Promise<void> {
     this.#assertLeader()
-    await handover.stepDown({ raft: this, driver: this.#driver }, options)
+    await leadershipChanges.stepDown({ raft: this, driver: this.#driver }, options)
   }
 
   /**
@@ -458,7 +458,7 @@ export class Raft<R> implements AsyncDisposable {
    */
   async campaign(options: CallOptions = {}): Promise<void> {
     this.#assertRunning()
-    await handover.campaign({ raft: this, driver: this.#driver }, options)
+    await leadershipChanges.campaign({ raft: this, driver: this.#driver }, options)
   }
 
   /**
@@ -550,7 +550,7 @@ export class Raft<R> implements AsyncDisposable {
         this.#onConfiguration.notify(this.configuration)
       },
       onApplied: () => this.#appliedWaiters.onApplied(this.appliedIndex),
-      onTurn: () => this.#metrics?.updateGauges(),
+      onCycle: () => this.#metrics?.updateGauges(),
       onObservation: (observation) => this.#emit(observation),
       onCommand: (command) => applyForwarded(this, command),
       onFatal: (error) => this.#fail(error),

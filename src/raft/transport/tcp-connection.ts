@@ -1,8 +1,8 @@
 /**
- * Sends and receives frames on one socket. Everything sent in one turn of the event loop goes out
- * in a single system call. Each side sends at least one frame per tick. A peer that stays silent
- * for `SILENT_TICKS_MAX` local ticks is considered dead. A stall of this process counts as only one
- * tick, however long it lasts.
+ * Sends and receives frames on one socket. Everything sent in one iteration of the event loop goes
+ * out in a single system call. Each side sends at least one frame per tick. A peer that stays
+ * silent for `SILENT_TICKS_MAX` local ticks is considered dead. A stall of this process counts as
+ * only one tick, however long it lasts.
  */
 import type { Socket } from 'node:net'
 import { RaftError, errorText } from '../base/errors.ts'

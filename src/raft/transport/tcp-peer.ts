@@ -79,7 +79,7 @@ export class TcpPeer {
   }
 
   /**
-   * Sends the messages from one turn of the Raft driver. Any that do not fit in the queue are
+   * Sends the messages from one cycle of the Raft driver. Any that do not fit in the queue are
    * dropped.
    */
   send(messages: readonly Message[]): void {

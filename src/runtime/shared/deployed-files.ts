@@ -93,15 +93,15 @@ export async function prepareDeployedFiles(
     await creation.catch(ignoreErrno('EEXIST'))
   }
   if (user === undefined || user.uid === 0 || (name !== '' && isReadOnly)) return
-  await handOver(await found.directory.entry(found.name), user)
+  await chownTree(await found.directory.entry(found.name), user)
 }
 
 /** Gives root's files to `user`. A directory comes last, so an interrupted run is repeated. */
-async function handOver({ directory, name, stats }: FileLocation, user: Owner): Promise<void> {
+async function chownTree({ directory, name, stats }: FileLocation, user: Owner): Promise<void> {
   if (stats?.uid !== 0) return
   await using inner = await directory.open(name)
   if (inner !== undefined) {
-    for (const child of await inner.names()) await handOver(await inner.entry(child), user)
+    for (const child of await inner.names()) await chownTree(await inner.entry(child), user)
   }
   await lchown(directory.at(name), user.uid, user.gid).catch(ignoreErrno('ENOENT'))
 }

@@ -28,7 +28,7 @@ interface UnitOptions {
  * must still run its tasks. `After=` has no effect if containerd is not being started. There is no
  * limit on restarts, because a rollback takes one more start. systemd ignores `SELinuxContext=`
  * unless the module in `selinux-module.ts` is installed. Some distributions' default stop timeout
- * is shorter than the hand-over to a standby.
+ * is shorter than a takeover by a standby.
  */
 export function systemdUnit(options: UnitOptions): string {
   const { launcher, dataDirectory = DATA_DIRECTORY_DEFAULT, searchPath } = options

@@ -7,14 +7,14 @@ import { runCommand } from '../../host/run-command.ts'
 /** This directory exists if the machine was booted with systemd; see sd_booted(3). */
 const SYSTEMD_DIRECTORY = '/run/systemd/system'
 
-/** A stopping daemon asks before and after the hand-over, all within systemd's stop timeout. */
+/** A stopping daemon asks before and after the takeovers, all within systemd's stop timeout. */
 const TIMEOUT_MS = 10_000
 
 /** The states in which the machine stays up; see "is-system-running" in systemctl(1). */
 const STAYS_UP = /^(?:initializing|starting|running|degraded|maintenance|offline)$/m
 
 /**
- * Returns true unless systemd denies it, or the machine has no systemd. A needless hand-over only
+ * Returns true unless systemd denies it, or the machine has no systemd. A needless takeover only
  * moves a task, whereas a missed one loses the writes since the last copy.
  */
 export async function isHostStopping(systemdDirectory = SYSTEMD_DIRECTORY): Promise<boolean> {

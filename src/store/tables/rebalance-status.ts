@@ -18,7 +18,7 @@ export interface RebalanceStatus {
   readonly startedAt: string
   readonly completedAt?: string
   readonly message: string
-  /** The moves in progress and the most recent finished ones, oldest first. */
+  /** The replacements in progress and the most recent finished ones, oldest first. */
   readonly moves: readonly RebalanceEntry[]
   /** Number of moves that have succeeded, including those that `moves` no longer lists. */
   readonly moved: number

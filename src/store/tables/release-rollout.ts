@@ -35,14 +35,17 @@ export interface ReleaseRollout extends StoredObject {
   readonly monitorMs: number
   /** The IDs of the nodes that the operator has left out. */
   readonly skipped: readonly string[]
-  /** The only node that may be restarting or on trial. It is committed before the node switches. */
+  /**
+   * The current *attempt*, which names the only node that may be restarting or on trial. It is
+   * committed before the node switches.
+   */
   readonly turn?: { readonly nodeId: string; readonly attemptId: string }
   /**
-   * The nodes that went missing during their turn and have not answered since. They may have
+   * The nodes that went missing during their attempt and have not answered since. They may have
    * reported the new version, but will roll back unless they had confirmed it.
    */
   readonly unconfirmed?: readonly string[]
-  /** How often a leader has tried to pass its role to an upgraded manager. */
+  /** The number of leadership transfers to an upgraded manager that have been tried. */
   readonly handovers: number
   /** Why the rollout is stopped. */
   readonly failure?: RolloutFailure
@@ -71,8 +74,8 @@ export const releaseRollouts: TableDefinition<ReleaseRollout, never> = {
   }),
 }
 
-/** How long a node may take over its turn, including a rollback. It keeps its tasks that long. */
-export function turnLimitMs({ trialTimeoutMs }: Pick<ReleaseRollout, 'trialTimeoutMs'>): number {
+/** How long an attempt may take, including a rollback. Its node keeps its tasks that long. */
+export function attemptLimitMs({ trialTimeoutMs }: Pick<ReleaseRollout, 'trialTimeoutMs'>): number {
   return trialTimeoutMs + ROLLBACK_MARGIN_MS
 }
 

@@ -166,8 +166,8 @@ export class PairWorld {
   #obey(machine: PairMachine, rule: TakeoverRule): void {
     const { verdict, activity, volume } = machine
     if (rule.isPrimary) machine.request = undefined
-    if (verdict !== 'hand-over') machine.granted = undefined
-    if (verdict === 'stand-by' || verdict === 'hand-over') machine.activity = 'idle'
+    if (verdict !== 'yield') machine.granted = undefined
+    if (verdict === 'stand-by' || verdict === 'yield') machine.activity = 'idle'
     else if (activity === 'running' && rule.isPrimary)
       machine.volume = { turn: rule.turn, writtenMs: this.nowMs }
     else if (verdict === 'run' && activity === 'idle') {
@@ -186,7 +186,7 @@ export class PairWorld {
   #copy(from: PairMachine, rule: TakeoverRule): void {
     const to = this.other(from)
     if (!rule.isPrimary || to.rule?.turn !== rule.turn || to.verdict !== 'stand-by') return
-    if (from.verdict === 'hand-over') from.granted = rule.partner(this.nowMs)?.request
+    if (from.verdict === 'yield') from.granted = rule.partner(this.nowMs)?.request
     const isDue = this.nowMs - this.#copiedMs >= COPY_INTERVAL_MS || from.granted !== undefined
     if (!isDue && to.volume?.turn === rule.turn) return
     if (!from.isOldRelease) this.#invariants.onCopy(from, to, this.nowMs)

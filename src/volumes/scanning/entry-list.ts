@@ -17,7 +17,7 @@ const BLOCK_LENGTH = 64 << 10
 const COMPRESSED_BYTES_MAX = 1 << 20
 const KEPT_BYTES_MAX = 5 << 20
 const FAST = { params: { [constants.ZSTD_c_compressionLevel]: 1 } }
-const ENTRIES_PER_TURN = 1_000
+const ENTRIES_PER_SLICE = 1_000
 
 /** An entry, or its line. */
 type Item = Entry | string
@@ -160,7 +160,7 @@ export class EntryList implements Iterable<Entry> {
   /** Returns a function that finds a regular file by its path. */
   async indexFiles(): Promise<(path: string) => Entry | undefined> {
     const positions = new PackedMap<number>()
-    const slices = new StepSlices(ENTRIES_PER_TURN)
+    const slices = new StepSlices(ENTRIES_PER_SLICE)
     let index = 0
     for (const { path, type } of this) {
       if (type === 'file') positions.set(path, index)

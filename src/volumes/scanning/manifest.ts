@@ -24,7 +24,7 @@ export const DEPTH_MAX = 250
 
 export const ROOT_PATH = '.'
 
-const ENTRIES_PER_TURN = 500
+const ENTRIES_PER_SLICE = 500
 
 const headerSchema = z.object({ labels: z.record(z.string(), z.string()).optional() })
 
@@ -46,7 +46,7 @@ export function encodeManifest({ labels, entries }: Manifest): ByteSource {
 
 /** @throws INVALID_ARGUMENT */
 export async function decodeManifest(pieces: Parameters<typeof linesOf>[0]): Promise<Manifest> {
-  const slices = new StepSlices(ENTRIES_PER_TURN)
+  const slices = new StepSlices(ENTRIES_PER_SLICE)
   const entries = new EntryListBuilder()
   /** The type of each path so far. */
   const types = new PackedMap<Entry['type']>()

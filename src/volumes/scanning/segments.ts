@@ -18,8 +18,8 @@ export const KEY_LENGTH = (KEY_BYTES / 3) * 4
 
 const BASE64_DIGITS = 'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/'
 
-/** Bytes that are hashed before the event loop gets a turn. */
-export const HASHED_BYTES_PER_TURN = 512 << 10
+/** Bytes that are hashed before yielding to the event loop. */
+export const HASHED_BYTES_PER_SLICE = 512 << 10
 
 export interface Segment {
   /** The offset in the file, divided by {@link SEGMENT_BYTES}. */
@@ -69,10 +69,10 @@ export function chunksOf({ keys }: Pick<Segment, 'keys'>): Chunk[] {
 
 /** Splits bytes into chunks, and returns their concatenated keys. */
 export async function splitIntoChunks(source: ByteSource): Promise<string> {
-  const slices = new StepSlices(HASHED_BYTES_PER_TURN)
+  const slices = new StepSlices(HASHED_BYTES_PER_SLICE)
   const keys: string[] = []
   for (let offset = 0; offset < source.length;) {
-    const bytes = source.subarray(offset, offset + HASHED_BYTES_PER_TURN)
+    const bytes = source.subarray(offset, offset + HASHED_BYTES_PER_SLICE)
     const lastEnd = offset + bytes.length === source.length ? bytes.length : 0
     const chunker = new Chunker()
     // A chunk that continues beyond these bytes is the first one of the next round.

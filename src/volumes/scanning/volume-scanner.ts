@@ -30,7 +30,7 @@ import { inodeKey, listTree, stampOf } from './tree-listing.ts'
 import type { ListOptions, Segments, TreeCounts } from './tree-listing.ts'
 import { walkTree, type FileBatch } from './tree-walk.ts'
 
-const FILES_PER_TURN = 2_000
+const FILES_PER_SLICE = 2_000
 const BLOCK_BYTES = 512
 
 export interface Listing extends Readonly<TreeCounts> {
@@ -179,7 +179,7 @@ export class VolumeScanner {
   async invalidate(keys: Pick<ReadonlySet<string>, 'size' | 'has'>): Promise<void> {
     if (keys.size === 0 || this.#stored === undefined) return
     const { files } = this.#stored
-    const slices = new StepSlices(FILES_PER_TURN)
+    const slices = new StepSlices(FILES_PER_SLICE)
     for (const [inode, { segments }] of files) {
       await slices.maybeYield()
       const kept = segments.filter((segment) => !chunksOf(segment).some(({ key }) => keys.has(key)))
@@ -237,7 +237,7 @@ export class VolumeScanner {
   }
 }
 
-/** Most files take no turn of the event loop, so this returns a promise only if it has to. */
+/** Most files need no asynchronous work, so this returns a promise only if it has to. */
 function readSmallFile(
   { file, old, content }: { file: FileInfo; old: FileScan | undefined; content: Buffer },
   pass: Pass,

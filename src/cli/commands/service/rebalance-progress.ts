@@ -12,12 +12,12 @@ import { Screen } from '../../progress-screen.ts'
 import { ProgressTimeout } from '../../../stack/progress/progress-timeout.ts'
 import type { NodeJson } from '../../../api/nodes/node-json.ts'
 import type { ServiceJson } from '../../../api/services/service-json.ts'
-import type { RebalanceJson, MoveJson } from '../../../api/services/rebalance-json.ts'
+import type { RebalanceJson, RebalanceEntryJson } from '../../../api/services/rebalance-json.ts'
 import type { TaskJson } from '../../../api/services/task-json.ts'
 
 const POLL_INTERVAL_MS = 200
 
-/** Maximum number of finished moves that are shown while the rebalance continues. */
+/** Maximum number of finished entries that are shown while the rebalance continues. */
 const FINISHED_LINES_MAX = 10
 
 interface WaitOptions {
@@ -45,7 +45,7 @@ export class RebalanceWait {
     this.#api = new SwarmApi(context.client)
   }
 
-  /** Resolves to 1 if a move failed or a request was cancelled or timed out, and otherwise to 0. */
+  /** Resolves to 1 if a replacement failed or a request was cancelled or timed out, else to 0. */
   async run(ids: readonly string[]): Promise<number> {
     const signal = this.#context.interruption()
     let exitCode = 0
@@ -129,25 +129,25 @@ export class RebalanceWait {
   }
 }
 
-function progressLines(progress: Progress, showsAllMoves: boolean): string[] {
-  const { Moves: moves, Moved: moved, Message: message } = progress.rebalance
-  const finished = moves.filter(({ State }) => State === 'moved' || State === 'failed')
-  const hidden = new Set(showsAllMoves ? [] : finished.slice(0, -FINISHED_LINES_MAX))
+function progressLines(progress: Progress, showsAll: boolean): string[] {
+  const { Moves: entries, Moved: moved, Message: message } = progress.rebalance
+  const finished = entries.filter(({ State }) => State === 'moved' || State === 'failed')
+  const hidden = new Set(showsAll ? [] : finished.slice(0, -FINISHED_LINES_MAX))
   const reason = message.startsWith('waiting') ? `; ${message}` : ''
   return [
     `overall progress: ${replicaCount(moved)} moved${reason}`,
-    ...moves.filter((move) => !hidden.has(move)).map((move) => moveLine(progress, move)),
+    ...entries.filter((entry) => !hidden.has(entry)).map((entry) => entryLine(progress, entry)),
   ]
 }
 
-function moveLine({ service, tasks, nodes }: Progress, move: MoveJson): string {
-  const [from, to] = [move.FromNodeID, move.ToNodeID].map((nodeId) => {
+function entryLine({ service, tasks, nodes }: Progress, entry: RebalanceEntryJson): string {
+  const [from, to] = [entry.FromNodeID, entry.ToNodeID].map((nodeId) => {
     return nodes.find(({ ID }) => ID === nodeId)?.Description.Hostname ?? nodeId
   })
-  const taskState = tasks.find(({ ID }) => ID === move.TaskID)?.Status.State ?? 'pending'
+  const taskState = tasks.find(({ ID }) => ID === entry.TaskID)?.Status.State ?? 'pending'
   const moving = taskState === 'running' ? 'verifying' : taskState
-  const state = move.State === 'moving' ? moving : move.State
-  return `${service.Spec.Name}.${move.Slot}: ${from} -> ${to}: ${state}`
+  const state = entry.State === 'moving' ? moving : entry.State
+  return `${service.Spec.Name}.${entry.Slot}: ${from} -> ${to}: ${state}`
 }
 
 function replicaCount(count: number): string {

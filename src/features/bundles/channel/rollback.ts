@@ -22,7 +22,7 @@ import {
   type StoredFile,
 } from '../../../control/commands/secret-commands.ts'
 import { SECRET_AND_CONFIG_KINDS, fetchStackObjects, stackFilters } from '../../../stack/objects.ts'
-import { portsOf, withoutPorts } from '../../../stack/port-moves.ts'
+import { portsOf, withoutPorts } from '../../../stack/port-conflicts.ts'
 import { STACK_LABEL, type Labels, type ServiceSpec } from '../../../store/specs/spec.ts'
 import { bundleId, type AppliedBundle } from '../../../store/tables/bundles.ts'
 import { sealedContent, unsealed, type SealedContent } from '../../../store/tables/secrets.ts'

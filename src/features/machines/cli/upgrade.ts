@@ -57,7 +57,7 @@ export const upgrade: Command = {
     const targets = isAll
       ? knownTargets(inventory)
       : args.positionals.map((text) => resolveTarget(inventory, text))
-    const remaining = await upgradeInTurn(plan, targets)
+    const remaining = await upgradeOneByOne(plan, targets)
     const unknown = isAll ? inventory.nodes.filter(({ ID }) => !inventory.hosts.has(ID)) : []
     if (unknown.length > 0) {
       context.console.writeError(
@@ -90,7 +90,7 @@ function knownTargets({ nodes, hosts }: Inventory): readonly Target[] {
  * Returns the machines that were not upgraded. One that fails before its daemon is touched is
  * skipped. A later failure stops the rest, because the release may be broken.
  */
-async function upgradeInTurn(plan: Upgrade, targets: readonly Target[]): Promise<string[]> {
+async function upgradeOneByOne(plan: Upgrade, targets: readonly Target[]): Promise<string[]> {
   const progress = new Progress(plan.context.console)
   const skipped: string[] = []
   for (const [index, target] of targets.entries()) {

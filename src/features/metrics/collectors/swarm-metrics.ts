@@ -19,7 +19,7 @@ import { shownTasks } from '../../../store/specs/standby.ts'
 /** Docker's states. A Skein node is never `disconnected`. */
 const NODE_STATES = ['ready', 'down', 'disconnected', 'unknown']
 
-const ROLLOUT_STEP_MS = 60_000
+const UPDATE_STEP_MS = 60_000
 
 function readMembership({ api }: MetricSources) {
   const context = api.context()
@@ -48,13 +48,13 @@ export const membershipMetrics = collector('membership', readMembership, [
   ),
 ])
 
-/** Leaves out a replica that a rollout is replacing, unless that is taking too long. */
+/** Leaves out a replica that an update is replacing, unless that is taking too long. */
 async function readProblems({ api }: MetricSources) {
   const declared = api.features.flatMap(({ problems }) => problems?.kinds ?? [])
   await loadProblemChecks(api)
   const { Problems, Sites: sites = [] } = statusReport(api)
   const listed = Problems.filter(({ AwaitedTask, Since = '' }) => {
-    return AwaitedTask === undefined || !(api.clock.wallMs() - Date.parse(Since) < ROLLOUT_STEP_MS)
+    return AwaitedTask === undefined || !(api.clock.wallMs() - Date.parse(Since) < UPDATE_STEP_MS)
   })
   const included = withIncluded(listed)
     .slice(listed.length)

@@ -101,7 +101,7 @@ class Display {
 
   show(rollout: RolloutJson, status: string): void {
     if (this.#console.isTerminal) return this.#draw(rollout, status)
-    // One node's turn ends before the next begins, even if one poll reports both.
+    // One node's attempt ends before the next begins, even if one poll reports both.
     for (const node of rollout.Nodes.toSorted(upgradedFirst)) {
       // A new leader reports every node as pending until it has asked it.
       if (node.Phase !== 'pending') this.#print(node.ID, node.Phase, nodeLine(node))

@@ -11,7 +11,7 @@ import type { Action } from '../../../store/transactions/transaction.ts'
 import { assertReleaseAccepted } from '../../../trust/tuf/releases.ts'
 import { packageVersion } from '../../../host/program-files.ts'
 import { isUnfinished, type NodeProgress, type NodeReport, type Rollout } from './node-phase.ts'
-import { quorumObstacle, turnOrder } from './planner.ts'
+import { quorumObstacle, upgradeOrder } from './planner.ts'
 import type { RolloutComponents } from './interfaces.ts'
 import { afterRequest, isSameRelease, noRolloutError } from './requests.ts'
 import { NO_REPORT, rolloutJson, sortedByName, viewNodes } from './swarm-view.ts'
@@ -57,7 +57,7 @@ export class ManagerRollouts {
     const hasWork = nodes.some((node) => isUnfinished(node) || node.phase === 'offline')
     const changes = isContinued ? !isDeepStrictEqual(current, rollout) : hasWork
     const leaderId = member.raft.leader ?? ''
-    const order = turnOrder({ nodes, leaderId })
+    const order = upgradeOrder({ nodes, leaderId })
     const others = sortedByName(nodes.filter((node) => !isUnfinished(node)))
     return {
       Changes: changes,

@@ -1,6 +1,6 @@
 /** Derives a node's phase in a rollout from what the leader knows about it. */
 import type { NodePhase } from '../api-types.ts'
-import { isAtLeast, isUnconfirmed, turnLimitMs } from '../../../store/tables/release-rollout.ts'
+import { isAtLeast, isUnconfirmed, attemptLimitMs } from '../../../store/tables/release-rollout.ts'
 import type { ReleaseRollout } from '../../../store/tables/release-rollout.ts'
 import type { NodeStatus } from '../methods.ts'
 
@@ -78,7 +78,7 @@ function standing(rollout: Rollout, node: NodeFacts): Standing {
   return exclusion(rollout, node, hasRelease) ?? candidateStanding(rollout, node, hasRelease)
 }
 
-/** Returns why the node gets no turn at the moment, if it gets none. */
+/** Returns why the node gets no attempt at the moment, if it gets none. */
 function exclusion(rollout: Rollout, node: NodeFacts, hasRelease: boolean): Standing | undefined {
   if (rollout.failure?.nodeId === node.id) return ['failed']
   if (rollout.skipped.includes(node.id)) return [hasRelease ? 'upgraded' : 'skipped']
@@ -96,7 +96,9 @@ function candidateStanding(rollout: Rollout, node: NodeFacts, hasRelease: boolea
     return isSettled ? ['upgraded'] : ['pending', node.isLinked ? '' : 'not connected']
   }
   if (!isOnTrial(status)) return fetchStanding(rollout, node, status)
-  return node.busyMs > turnLimitMs(rollout) ? ['blocked', 'its trial does not end'] : ['on-trial']
+  return node.busyMs > attemptLimitMs(rollout)
+    ? ['blocked', 'its trial does not end']
+    : ['on-trial']
 }
 
 export function isOnTrial({ trial }: NodeStatus): boolean {

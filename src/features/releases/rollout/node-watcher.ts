@@ -21,7 +21,7 @@ const POLL_MAX_MS = 30_000
 /** How long a linked node may fail to answer. */
 const SILENCE_MAX_MS = 3 * 60_000
 
-/** How often a node is asked to fetch the release, and how many turns a worker gets. */
+/** How often a node is asked to fetch the release, and how many attempts a worker gets. */
 export const ATTEMPTS_MAX = 3
 
 const PROBLEM_LENGTH_MAX = 500
@@ -54,7 +54,7 @@ interface Entry {
   prepares: number
   /** When to ask again, if the node was given up on because its fetch failed. */
   refetchAtMs?: number | undefined
-  turns: number
+  attempts: number
 }
 
 export class NodeWatcher {
@@ -97,14 +97,14 @@ export class NodeWatcher {
     if (!this.#isDue(nodeId)) return
     const { releases } = this.#components
     const trial = { attemptId, timeoutMs: rollout.trialTimeoutMs, stableMs: rollout.monitorMs }
-    // The turn must not be taken for unused while the node is working on the request.
+    // The attempt must not count as unused while the node is working on the request.
     this.#entry(nodeId).status = undefined
     this.#ask(nodeId, (signal) => releases.switchTo(nodeId, rollout, trial, signal))
   }
 
-  /** Counts a worker's turn that has ended. A worker that keeps needing another is given up on. */
-  countTurn(nodeId: string): void {
-    this.#entry(nodeId).turns += 1
+  /** Counts an attempt that has ended. A worker that keeps needing another is given up on. */
+  countAttempt(nodeId: string): void {
+    this.#entry(nodeId).attempts += 1
   }
 
   /** Forgets what a node has said, because it may have restarted since. */
@@ -223,21 +223,22 @@ export class NodeWatcher {
       fraction: 0,
       progressMs: nowMs,
       prepares: 0,
-      turns: 0,
+      attempts: 0,
     }
     this.#entries.set(nodeId, entry)
     return entry
   }
 }
 
-/** Takes a node back once its failed fetch has succeeded, unless it has used up its turns. */
+/** Takes a node back once its failed fetch has succeeded, unless it has used up its attempts. */
 function reviseProblem(entry: Entry, { fetch }: NodeStatus): void {
   if (entry.refetchAtMs !== undefined && fetch?.state === 'ready') {
     entry.refetchAtMs = undefined
     entry.problem = undefined
     entry.prepares = 0
   }
-  if (entry.turns >= ATTEMPTS_MAX) entry.problem = `${ATTEMPTS_MAX} turns have not upgraded it`
+  if (entry.attempts >= ATTEMPTS_MAX)
+    entry.problem = `${ATTEMPTS_MAX} attempts have not upgraded it`
 }
 
 function needsStatus(rollout: Rollout, { id, status, phase, problem }: NodeProgress): boolean {

@@ -1,18 +1,18 @@
 /** Tests the decisions of a rollout, one situation at a time. */
 import test from 'ava'
-import { digestsToKeep, turnLimitMs } from '../../../store/tables/release-rollout.ts'
+import { digestsToKeep, attemptLimitMs } from '../../../store/tables/release-rollout.ts'
 import { rolloutDraft } from '../../../store/testing/fixtures.ts'
 import type { NodeStatus } from '../methods.ts'
 import { FETCH_STALL_MS, nodeProgress, type NodeFacts, type Rollout } from './node-phase.ts'
-import { FETCH_HEAD_START_MS, HANDOVERS_MAX, SWITCH_IN_TRANSIT_MS } from './planner.ts'
-import { nextStep, turnOrder } from './planner.ts'
+import { FETCH_HEAD_START_MS, LEADERSHIP_TRANSFERS_MAX, SWITCH_IN_TRANSIT_MS } from './planner.ts'
+import { nextStep, upgradeOrder } from './planner.ts'
 import type { Situation, Step } from './planner.ts'
 import { afterRequest } from './requests.ts'
 
 const DIGEST = `sha256:${'a'.repeat(64)}` as const
 const FETCH = { version: '0.4.0', digest: DIGEST, state: 'ready', fraction: 1 } as const
 const OLD: NodeStatus = { version: '0.3.0', architecture: 'x64', stored: [] }
-const LIMIT_MS = turnLimitMs(rolloutDraft())
+const LIMIT_MS = attemptLimitMs(rolloutDraft())
 
 type Facts = Partial<NodeFacts>
 
@@ -29,7 +29,7 @@ function tried(state: 'running' | 'confirmed' | 'rolled-back', fields: object = 
   return { status: { ...OLD, version: state === 'rolled-back' ? '0.3.0' : '0.4.0', trial } }
 }
 
-function turnOf(nodeId: string, fields: Partial<Rollout> = {}): Partial<Rollout> {
+function attemptOf(nodeId: string, fields: Partial<Rollout> = {}): Partial<Rollout> {
   return { turn: { nodeId, attemptId: 'a' }, ...fields }
 }
 
@@ -47,7 +47,7 @@ function situation(
     const idle = { recordedVersion: '0.3.0', load: 0, busyMs: 0, stalledMs: 0 }
     return nodeProgress(rollout, { id, name: id, ...role, ...link, ...idle, ...own })
   })
-  const calm = { turnAgeMs: 0, areVotersChanging: false, trustProblem: undefined }
+  const calm = { attemptAgeMs: 0, areVotersChanging: false, trustProblem: undefined }
   return { rollout, nodes, leaderId: 'm1', ...calm, ...rest }
 }
 
@@ -65,19 +65,19 @@ test('the idlest worker goes first, then the managers, the leader and the other 
   const busy = { ...READY, load: 5 }
   const nodes = { m1: READY, m2: busy, m3: READY, w1: busy, w2: READY, w3: busy }
   t.deepEqual(
-    turnOrder(situation(nodes)).map(({ id }) => id),
+    upgradeOrder(situation(nodes)).map(({ id }) => id),
     ['w2', 'm3', 'm2', 'm1', 'w1', 'w3'],
   )
-  t.is(decide(nodes), 'beginTurn w2')
-  t.is(decide({ ...nodes, w2: UPGRADED }), 'beginTurn m3')
-  t.is(decide({ m1: READY, m2: READY, m3: READY }), 'beginTurn m2')
+  t.is(decide(nodes), 'beginAttempt w2')
+  t.is(decide({ ...nodes, w2: UPGRADED }), 'beginAttempt m3')
+  t.is(decide({ m1: READY, m2: READY, m3: READY }), 'beginAttempt m2')
 })
 
-test('the first turn waits for the fetches, but not for a very slow one', (t) => {
+test('the first attempt waits for the fetches, but not for a very slow one', (t) => {
   t.is(decide({ m1: READY, w1: READY, w2: FETCHING }), 'waiting for w2 to fetch the release')
   const slow = { ...FETCHING, busyMs: FETCH_HEAD_START_MS }
-  t.is(decide({ m1: READY, w1: slow, w2: READY }), 'beginTurn w2')
-  t.is(decide({ m1: READY, w1: slow }), 'beginTurn m1')
+  t.is(decide({ m1: READY, w1: slow, w2: READY }), 'beginAttempt w2')
+  t.is(decide({ m1: READY, w1: slow }), 'beginAttempt m1')
   t.is(decide({ m1: UPGRADED, w1: slow }), 'waiting for w1 to fetch the release')
   t.is(decide({ m1: UPGRADED, w1: { ...slow, stalledMs: FETCH_STALL_MS + 1 } }), 'succeed')
 })
@@ -93,37 +93,40 @@ test('a voter restarts only while the others are a healthy majority', (t) => {
   t.is(decide({ m1: READY, m2: READY, m3: { ...READY, canVote: false } }), `${obstacle} m3`)
   t.is(decide({ m1: READY, m2: READY, m3: READY, m4: OFFLINE }), `${obstacle} m4`)
   const five = { m1: READY, m2: READY, m3: READY, m4: READY, m5: OFFLINE }
-  t.is(decide(five), 'beginTurn m2')
+  t.is(decide(five), 'beginAttempt m2')
   t.is(decide({ ...five, m4: OFFLINE }), `${obstacle} m4 and m5`)
   t.is(decide(five, {}, { areVotersChanging: true }), 'the set of managers is changing')
-  t.is(decide({ m1: READY, m2: READY, m3: OFFLINE, w1: READY }), 'beginTurn w1')
+  t.is(decide({ m1: READY, m2: READY, m3: OFFLINE, w1: READY }), 'beginAttempt w1')
 })
 
 test('one or two managers are upgraded although the quorum is briefly lost', (t) => {
-  t.is(decide({ m1: READY }), 'beginTurn m1')
-  t.is(decide({ m1: READY, m2: READY }), 'beginTurn m2')
+  t.is(decide({ m1: READY }), 'beginAttempt m1')
+  t.is(decide({ m1: READY, m2: READY }), 'beginAttempt m2')
 })
 
-test('the leader hands over first, and stops if the new release cannot lead', (t) => {
+test('the leader transfers leadership first, and stops if the new release cannot lead', (t) => {
   const nodes = { m1: READY, m2: UPGRADED, m3: UPGRADED }
-  t.is(decide(nodes), 'handOver m2')
-  t.regex(decide(nodes, { handovers: HANDOVERS_MAX }), /^stop: no upgraded manager has stayed/)
-  t.is(decide(nodes, { handovers: 1 }, { leaderId: 'm2' }), 'beginTurn m1')
+  t.is(decide(nodes), 'transferLeadership m2')
+  t.regex(
+    decide(nodes, { handovers: LEADERSHIP_TRANSFERS_MAX }),
+    /^stop: no upgraded manager has stayed/,
+  )
+  t.is(decide(nodes, { handovers: 1 }, { leaderId: 'm2' }), 'beginAttempt m1')
 })
 
-test('no turn begins while a node is, or may be, on trial', (t) => {
+test('no attempt begins while a node is, or may be, on trial', (t) => {
   t.is(decide({ m1: READY, w1: tried('running') }), 'waiting for w1 to finish a trial')
   t.is(decide({ m1: READY, w1: { recordedVersion: '0.4.0' } }), 'waiting for w1 to answer')
   t.is(decide({ m1: READY, w1: UNLINKED }), 'waiting for w1 to answer')
-  t.is(decide({ m1: READY, w1: { ...tried('running'), busyMs: LIMIT_MS + 1 } }), 'beginTurn m1')
+  t.is(decide({ m1: READY, w1: { ...tried('running'), busyMs: LIMIT_MS + 1 } }), 'beginAttempt m1')
 })
 
-test('a turn ends with the outcome of its own attempt', (t) => {
-  const outcome = (w1: Facts): string => decide({ m1: READY, w1 }, turnOf('w1'))
+test('an attempt ends with the outcome of its own trial', (t) => {
+  const outcome = (w1: Facts): string => decide({ m1: READY, w1 }, attemptOf('w1'))
   t.is(outcome(READY), 'switch w1')
   t.is(outcome(UNLINKED), 'wait')
   t.is(outcome(tried('running')), 'wait')
-  t.is(outcome(tried('confirmed')), 'endTurn')
+  t.is(outcome(tried('confirmed')), 'endAttempt')
   const rolledBack = tried('rolled-back', { reason: 'exit code 1' })
   t.is(outcome(rolledBack), 'stop: w1 rolled back to 0.3.0: exit code 1')
   const earlier = tried('rolled-back', { attemptId: 'earlier' }).status ?? OLD
@@ -131,20 +134,20 @@ test('a turn ends with the outcome of its own attempt', (t) => {
   t.is(outcome({ ...READY, problem: 'disk full' }), 'stop: w1 did not switch: disk full')
   const confirmed = tried('confirmed').status ?? OLD
   t.regex(outcome({ status: { ...confirmed, version: '0.3.0' } }), /^stop: w1 runs 0.3.0 after/)
-  t.is(outcome({ status: OLD }), 'endTurn', 'the node has lost the release')
-  t.is(decide({ m1: READY }, turnOf('removed')), 'endTurn')
+  t.is(outcome({ status: OLD }), 'endAttempt', 'the node has lost the release')
+  t.is(decide({ m1: READY }, attemptOf('removed')), 'endAttempt')
 })
 
 test('a reason from a worker is stored as one short, printable line', (t) => {
   const w1 = tried('rolled-back', { reason: `\u001B[2J\n${'x'.repeat(900)}` })
-  t.regex(decide({ m1: READY, w1 }, turnOf('w1')), /^stop: [ -~]{400,499}…$/)
+  t.regex(decide({ m1: READY, w1 }, attemptOf('w1')), /^stop: [ -~]{400,499}…$/)
 })
 
 test('a node that vanishes stops the rollout, which resumes if it returns upgraded', (t) => {
-  const late = { turnAgeMs: LIMIT_MS + 1 }
-  const step = nextStep(situation({ m1: READY, w1: UNLINKED }, turnOf('w1'), late))
+  const late = { attemptAgeMs: LIMIT_MS + 1 }
+  const step = nextStep(situation({ m1: READY, w1: UNLINKED }, attemptOf('w1'), late))
   const failure = { nodeId: 'w1', isMissing: true, reason: 'w1 did not come back within 180 s' }
-  t.deepEqual(step, { type: 'stop', failure, endsTurn: true })
+  t.deepEqual(step, { type: 'stop', failure, endsAttempt: true })
   const stopped = (w1: Facts): string => decide({ m1: READY, w1 }, { state: 'stopped', failure })
   t.is(stopped({ ...OFFLINE, recordedVersion: '0.4.0' }), 'idle')
   t.is(stopped(tried('running')), 'idle')
@@ -159,10 +162,10 @@ test('a rollout that a rollback stopped ends once every node is upgraded by hand
   t.is(decide({ m1: UPGRADED, w1: UPGRADED }, fields), 'resume')
 })
 
-test('a voter’s turn is not used if another manager has failed since it began', (t) => {
+test('a voter’s attempt is not used if another manager has failed since it began', (t) => {
   const nodes = { m1: READY, m2: READY, m3: UNLINKED }
-  t.regex(decide(nodes, turnOf('m2')), /would lose the quorum/)
-  t.is(decide(nodes, turnOf('m2'), { turnAgeMs: SWITCH_IN_TRANSIT_MS + 1 }), 'endTurn')
+  t.regex(decide(nodes, attemptOf('m2')), /would lose the quorum/)
+  t.is(decide(nodes, attemptOf('m2'), { attemptAgeMs: SWITCH_IN_TRANSIT_MS + 1 }), 'endAttempt')
 })
 
 test('nodes that are offline, skipped or cannot be upgraded do not block success', (t) => {
@@ -189,23 +192,23 @@ test('after success, a node that returns is upgraded even if it cannot read the 
   t.is(decide({ m1: UPGRADED, w1: OFFLINE }, done), 'idle')
   const behind = { isDown: true, isBehind: true, recordedVersion: '0.4.0' }
   t.is(decide({ m1: UPGRADED, w1: behind }, done), 'waiting for w1 to answer')
-  t.is(decide({ m1: UPGRADED, w1: { ...READY, ...behind } }, done), 'beginTurn w1')
+  t.is(decide({ m1: UPGRADED, w1: { ...READY, ...behind } }, done), 'beginAttempt w1')
 })
 
 test('revoking or cancelling starts no further trial, but awaits the current one', (t) => {
   const revoked = { trustProblem: 'revoked' }
   const nodes = { m1: READY, w1: tried('running') }
-  t.deepEqual(nextStep(situation(nodes, turnOf('w1'), revoked)), {
+  t.deepEqual(nextStep(situation(nodes, attemptOf('w1'), revoked)), {
     type: 'stop',
     failure: { reason: 'revoked' },
-    endsTurn: false,
+    endsAttempt: false,
   })
   t.is(decide({ m1: UPGRADED }, { state: 'succeeded' }, revoked), 'idle')
   t.is(decide({ m1: UPGRADED, w1: READY }, { state: 'succeeded' }, revoked), 'stop: revoked')
-  const cancelled = turnOf('w1', { state: 'cancelled' })
+  const cancelled = attemptOf('w1', { state: 'cancelled' })
   t.is(decide(nodes, cancelled), 'wait')
-  t.is(decide({ m1: READY, w1: READY }, cancelled), 'endTurn')
-  t.is(decide({ m1: READY, w1: tried('rolled-back') }, cancelled), 'endTurn')
+  t.is(decide({ m1: READY, w1: READY }, cancelled), 'endAttempt')
+  t.is(decide({ m1: READY, w1: tried('rolled-back') }, cancelled), 'endAttempt')
   t.is(decide({ m1: READY, w1: READY }, { state: 'cancelled' }), 'idle')
 })
 
@@ -227,7 +230,7 @@ test('requesting the same release again changes nothing, and does not retry', (t
 test('another release replaces a rollout only when no node can be on trial', (t) => {
   t.like(afterRequest(STOPPED, { Release: NEXT }), { version: '0.4.1', failure: undefined })
   t.throws(() => afterRequest(rolloutDraft(), { Release: NEXT }), { message: /--cancel$/ })
-  const cancelled = rolloutDraft(turnOf('w1', { state: 'cancelled' }))
+  const cancelled = rolloutDraft(attemptOf('w1', { state: 'cancelled' }))
   t.throws(() => afterRequest(cancelled, { Release: SAME }), { message: /still trying/ })
   t.throws(() => afterRequest(cancelled, { Retry: true }), { code: 'NOT_FOUND' })
 })

@@ -4,12 +4,12 @@
  *
  * One worker goes first, because a release that does not start at all then costs no vote. The
  * managers follow, so that a release that fails only on a manager is found before the other workers
- * have it. The leader hands its role to an upgraded manager before its own turn, and so keeps the
- * old release if the new one cannot lead. The other workers go last.
+ * have it. The leader hands its role to an upgraded manager before its own attempt, and so keeps
+ * the old release if the new one cannot lead. The other workers go last.
  */
 import { printableLine } from '../../../base/printable.ts'
 import { byName, nameList, truncate } from '../../../base/wording.ts'
-import { isAtLeast, isUnconfirmed, turnLimitMs } from '../../../store/tables/release-rollout.ts'
+import { isAtLeast, isUnconfirmed, attemptLimitMs } from '../../../store/tables/release-rollout.ts'
 import type { RolloutFailure } from '../../../store/tables/release-rollout.ts'
 import { currentFetch, isActive, isOnTrial, isUnfinished } from './node-phase.ts'
 import type { NodeProgress, Rollout } from './node-phase.ts'
@@ -18,8 +18,8 @@ export interface Situation {
   readonly rollout: Rollout
   readonly nodes: readonly NodeProgress[]
   readonly leaderId: string
-  /** How long this leader has known of the current turn. */
-  readonly turnAgeMs: number
+  /** How long this leader has known of the current attempt. */
+  readonly attemptAgeMs: number
   readonly areVotersChanging: boolean
   /** Why the trust repository no longer allows the release. */
   readonly trustProblem: string | undefined
@@ -28,25 +28,25 @@ export interface Situation {
 export type Step =
   | { readonly type: 'idle' }
   | { readonly type: 'wait'; readonly reason: string }
-  | { readonly type: 'beginTurn'; readonly nodeId: string }
+  | { readonly type: 'beginAttempt'; readonly nodeId: string }
   | { readonly type: 'switch'; readonly nodeId: string; readonly attemptId: string }
-  | { readonly type: 'endTurn'; readonly isMissing?: boolean }
+  | { readonly type: 'endAttempt'; readonly isMissing?: boolean }
   | { readonly type: 'recordReturn'; readonly nodeId: string }
-  | { readonly type: 'handOver'; readonly nodeId: string }
-  | { readonly type: 'stop'; readonly failure: RolloutFailure; readonly endsTurn: boolean }
+  | { readonly type: 'transferLeadership'; readonly nodeId: string }
+  | { readonly type: 'stop'; readonly failure: RolloutFailure; readonly endsAttempt: boolean }
   | { readonly type: 'resume' }
   | { readonly type: 'succeed' }
 
 /**
- * How long the first turn waits for a node's fetch. A sender that still runs the old version can
+ * How long the first attempt waits for a node's fetch. A sender that still runs the old version can
  * compress against it, so early fetches are smaller.
  */
 export const FETCH_HEAD_START_MS = 10 * 60_000
 
-/** An unused turn is kept this long, in case an earlier leader's request is still in transit. */
+/** An unused attempt is kept this long, in case an earlier leader's request is still in transit. */
 export const SWITCH_IN_TRANSIT_MS = 15_000
 
-export const HANDOVERS_MAX = 3
+export const LEADERSHIP_TRANSFERS_MAX = 3
 
 /** Maximum length of a stored reason, which may quote a worker. */
 const REASON_LENGTH_MAX = 500
@@ -59,16 +59,16 @@ export function nextStep(situation: Situation): Step {
   if (returned !== undefined) return { type: 'recordReturn', nodeId: returned.id }
   const hasWork = rollout.state === 'running' || nodes.some(isUnfinished)
   if (trustProblem !== undefined && isActive(rollout) && hasWork) {
-    return { type: 'stop', failure: { reason: trustProblem }, endsTurn: false }
+    return { type: 'stop', failure: { reason: trustProblem }, endsAttempt: false }
   }
-  if (rollout.turn !== undefined) return turnStep(situation, rollout.turn)
+  if (rollout.turn !== undefined) return attemptStep(situation, rollout.turn)
   if (rollout.state === 'stopped') return stoppedStep(situation)
   if (rollout.state === 'cancelled' || !hasWork) return { type: 'idle' }
   return nodes.some(isUnfinished) ? pickStep(situation) : { type: 'succeed' }
 }
 
-/** Returns the nodes that still need a turn, in the order in which they get one. */
-export function turnOrder({
+/** Returns the nodes that still need an attempt, in the order in which they get one. */
+export function upgradeOrder({
   nodes,
   leaderId,
 }: Pick<Situation, 'nodes' | 'leaderId'>): readonly NodeProgress[] {
@@ -109,34 +109,39 @@ function pickStep(situation: Situation): Step {
   if (onTrial.length > 0) return waitFor(onTrial, 'to finish a trial')
   const unknown = nodes.filter(({ phase, status }) => phase === 'pending' && status === undefined)
   if (unknown.length > 0) return waitFor(unknown, 'to answer')
-  const isFirstTurn = !nodes.some(isUpgraded)
+  const isFirstAttempt = !nodes.some(isUpgraded)
   const early = nodes.filter(({ phase, busyMs }) => {
     return phase === 'pending' || (phase === 'fetching' && busyMs < FETCH_HEAD_START_MS)
   })
-  if (isFirstTurn && early.length > 0) return waitFor(early, 'to fetch the release')
-  const order = turnOrder(situation)
+  if (isFirstAttempt && early.length > 0) return waitFor(early, 'to fetch the release')
+  const order = upgradeOrder(situation)
   const next = order.find((node) => node.phase === 'ready' || node.isManager || node.isVoter)
   if (next?.phase !== 'ready') return waitFor(next ? [next] : order, 'to fetch the release')
   const obstacle = quorumObstacle(situation, next)
   if (obstacle !== undefined) return { type: 'wait', reason: obstacle }
   const successor = nodes.find(({ phase, canVote }) => phase === 'upgraded' && canVote)
-  if (next.id !== leaderId || successor === undefined) return { type: 'beginTurn', nodeId: next.id }
-  if (rollout.handovers < HANDOVERS_MAX) return { type: 'handOver', nodeId: successor.id }
+  if (next.id !== leaderId || successor === undefined)
+    return { type: 'beginAttempt', nodeId: next.id }
+  if (rollout.handovers < LEADERSHIP_TRANSFERS_MAX)
+    return { type: 'transferLeadership', nodeId: successor.id }
   const reason =
-    `no upgraded manager has stayed the leader after ${HANDOVERS_MAX} attempts, so ` +
+    `no upgraded manager has stayed the leader after ${LEADERSHIP_TRANSFERS_MAX} attempts, so ` +
     `${next.name} keeps the old release; check the log of ${successor.name}`
-  return { type: 'stop', failure: { reason }, endsTurn: false }
+  return { type: 'stop', failure: { reason }, endsAttempt: false }
 }
 
-function turnStep(situation: Situation, { nodeId, attemptId }: NonNullable<Rollout['turn']>): Step {
-  const { rollout, nodes, turnAgeMs } = situation
+function attemptStep(
+  situation: Situation,
+  { nodeId, attemptId }: NonNullable<Rollout['turn']>,
+): Step {
+  const { rollout, nodes, attemptAgeMs } = situation
   const node = nodes.find(({ id }) => id === nodeId)
-  if (node === undefined) return { type: 'endTurn' }
+  if (node === undefined) return { type: 'endAttempt' }
   const { status } = node
   const trial = status?.trial?.attemptId === attemptId ? status.trial : undefined
   if (status === undefined || trial?.state === 'running') {
-    if (turnAgeMs <= turnLimitMs(rollout)) return { type: 'wait', reason: '' }
-    const seconds = Math.round(turnLimitMs(rollout) / 1000)
+    if (attemptAgeMs <= attemptLimitMs(rollout)) return { type: 'wait', reason: '' }
+    const seconds = Math.round(attemptLimitMs(rollout) / 1000)
     const problem = status === undefined ? 'did not come back' : 'did not finish its trial'
     return fail(rollout, node, `${problem} within ${seconds} s`, { isMissing: true })
   }
@@ -144,26 +149,26 @@ function turnStep(situation: Situation, { nodeId, attemptId }: NonNullable<Rollo
     const reason = trial.reason ?? 'the new daemon did not become healthy'
     return fail(rollout, node, `rolled back to ${status.version}: ${reason}`)
   }
-  if (isAtLeast(status.version, rollout.version)) return { type: 'endTurn' }
+  if (isAtLeast(status.version, rollout.version)) return { type: 'endAttempt' }
   if (trial !== undefined) return fail(rollout, node, `runs ${status.version} after its upgrade`)
-  return unusedTurnStep(situation, node, attemptId)
+  return unusedAttemptStep(situation, node, attemptId)
 }
 
-/** Handles a turn whose node has not begun its trial. */
-function unusedTurnStep(situation: Situation, node: NodeProgress, attemptId: string): Step {
-  const { rollout, turnAgeMs } = situation
+/** Handles an attempt whose node has not begun its trial. */
+function unusedAttemptStep(situation: Situation, node: NodeProgress, attemptId: string): Step {
+  const { rollout, attemptAgeMs } = situation
   const isReady = node.status && currentFetch(rollout, node.status)?.state === 'ready'
   if (!isActive(rollout) || rollout.skipped.includes(node.id) || isReady !== true) {
-    return { type: 'endTurn' }
+    return { type: 'endAttempt' }
   }
   if (node.problem !== undefined) return fail(rollout, node, `did not switch: ${node.problem}`)
   const obstacle = quorumObstacle(situation, node)
   if (obstacle !== undefined) {
-    return turnAgeMs > SWITCH_IN_TRANSIT_MS
-      ? { type: 'endTurn' }
+    return attemptAgeMs > SWITCH_IN_TRANSIT_MS
+      ? { type: 'endAttempt' }
       : { type: 'wait', reason: obstacle }
   }
-  if (turnAgeMs > turnLimitMs(rollout)) return fail(rollout, node, 'did not begin its trial')
+  if (attemptAgeMs > attemptLimitMs(rollout)) return fail(rollout, node, 'did not begin its trial')
   return { type: 'switch', nodeId: node.id, attemptId }
 }
 
@@ -184,9 +189,9 @@ function fail(
   problem: string,
   extra: Pick<RolloutFailure, 'isMissing'> = {},
 ): Step {
-  if (rollout.state === 'cancelled') return { type: 'endTurn', ...extra }
+  if (rollout.state === 'cancelled') return { type: 'endAttempt', ...extra }
   const reason = truncate(printableLine(`${name} ${problem}`), REASON_LENGTH_MAX).toWellFormed()
-  return { type: 'stop', failure: { ...extra, nodeId: id, reason }, endsTurn: true }
+  return { type: 'stop', failure: { ...extra, nodeId: id, reason }, endsAttempt: true }
 }
 
 function waitFor(nodes: readonly NodeProgress[], action: string): Step {
@@ -204,20 +209,24 @@ export function afterStep(rollout: Rollout, step: Step, newId: () => string): Ro
     case 'wait':
     case 'switch':
       return undefined
-    case 'beginTurn':
+    case 'beginAttempt':
       return { ...rollout, turn: { nodeId: step.nodeId, attemptId: newId() } }
-    case 'endTurn':
-      return withoutTurn(rollout, step)
+    case 'endAttempt':
+      return withoutAttempt(rollout, step)
     case 'recordReturn':
       return {
         ...rollout,
         unconfirmed: (rollout.unconfirmed ?? []).filter((id) => id !== step.nodeId),
       }
-    case 'handOver':
+    case 'transferLeadership':
       return { ...rollout, handovers: rollout.handovers + 1 }
     case 'stop': {
-      const { failure, endsTurn } = step
-      return { ...(endsTurn ? withoutTurn(rollout, failure) : rollout), state: 'stopped', failure }
+      const { failure, endsAttempt } = step
+      return {
+        ...(endsAttempt ? withoutAttempt(rollout, failure) : rollout),
+        state: 'stopped',
+        failure,
+      }
     }
     case 'resume':
       return { ...withoutFailure, state: 'running', handovers: 0 }
@@ -228,7 +237,7 @@ export function afterStep(rollout: Rollout, step: Step, newId: () => string): Ro
   }
 }
 
-function withoutTurn(
+function withoutAttempt(
   { turn, ...rest }: Rollout,
   { isMissing }: Pick<RolloutFailure, 'isMissing'>,
 ): Rollout {

@@ -189,7 +189,7 @@ test('a rollout upgrades one node at a time, and leaves no timer behind', async 
   t.deepEqual(swarm.trials, ['w1', 'm2', 'm3', 'm1', 'w2'])
   t.like(swarm.rollout, { state: 'succeeded', turn: undefined })
   t.is(swarm.mostTrials, 1)
-  t.is(swarm.writes, 2 * NODES.length + 2, 'two for each turn, the handover and the success')
+  t.is(swarm.writes, 2 * NODES.length + 2, 'two for each attempt, the transfer and the success')
   t.is(swarm.clock.pending, 0)
 })
 
@@ -222,7 +222,11 @@ test('no other node is tried after one has rolled back or vanished', async (t) =
 })
 
 test('a worker that misbehaves is named, and cannot hold the rollout', async (t) => {
-  const details = { 'is silent': /does not answer/, 'is full': /disk is full/, forgets: /3 turns/ }
+  const details = {
+    'is silent': /does not answer/,
+    'is full': /disk is full/,
+    forgets: /3 attempts/,
+  }
   for (const fault of ['is silent', 'is full', 'forgets'] as const) {
     await using swarm = new SimulatedSwarm(['m1', 'm2', 'w1', 'w2'])
     swarm.faults.set('w1', fault)

@@ -1,8 +1,8 @@
 /**
  * Drives a rollout on the leader: it asks the nodes for their state, lets the planner choose a step
  * and carries that out. Every write is conditional on the record's version, and a node is asked to
- * switch only after its turn is committed, so two leaders cannot start two trials. The loop has no
- * timer while it has nothing to do.
+ * switch only after its attempt is committed, so two leaders cannot start two trials. The loop has
+ * no timer while it has nothing to do.
  */
 import type { RolloutJson } from '../api-types.ts'
 import { delay } from '../../../base/clock.ts'
@@ -24,7 +24,7 @@ import type { LoopBody, LoopContext } from '../../../store/loops/loop.ts'
 const PASS_INTERVAL_MS = 500
 const PASS_PAUSE_MS = 50
 
-const HANDOVER_TIMEOUT_MS = 10_000
+const TRANSFER_TIMEOUT_MS = 10_000
 
 /** The steps that the audit log records. */
 const AUDITED_STEPS: ReadonlySet<Step['type']> = new Set(['stop', 'resume', 'succeed'])
@@ -36,8 +36,8 @@ export class RolloutLoop implements LoopBody {
   readonly #watcher: NodeWatcher
   readonly #context: LoopContext
   readonly #unsubscribe: () => void
-  /** When this leader learned of the current turn, or first lost the link to its node. */
-  #turnSinceMs: number
+  /** When this leader learned of the current attempt, or first lost the link to its node. */
+  #attemptSinceMs: number
   #restartedAttempt: string | undefined
 
   constructor(components: RolloutComponents, context: LoopContext, checkTrust = trustProblem) {
@@ -45,7 +45,7 @@ export class RolloutLoop implements LoopBody {
     this.#checkTrust = checkTrust
     this.#components = components
     this.#watcher = new NodeWatcher(components, () => context.requestPass())
-    this.#turnSinceMs = components.clock.monotonicMs()
+    this.#attemptSinceMs = components.clock.monotonicMs()
     this.#unsubscribe = components.member.mesh.onPeer((peer) => this.#onPeer(peer))
   }
 
@@ -122,8 +122,8 @@ export class RolloutLoop implements LoopBody {
     const fields = { release: rollout.version, step: step.type, node }
     if (step.type === 'stop') log.warn({ ...fields, err: step.failure.reason }, 'rollout stopped')
     else log.info(fields, 'rollout advanced')
-    if (step.type === 'handOver') {
-      await member.raft.transferLeadership(step.nodeId, { signal, timeoutMs: HANDOVER_TIMEOUT_MS })
+    if (step.type === 'transferLeadership') {
+      await member.raft.transferLeadership(step.nodeId, { signal, timeoutMs: TRANSFER_TIMEOUT_MS })
       // Raft may name the new leader before this loop is stopped.
       await delay(this.#components.clock, PASS_INTERVAL_MS, signal)
     }
@@ -139,17 +139,17 @@ export class RolloutLoop implements LoopBody {
       rollout,
       nodes: viewNodes(member, rollout, (id) => this.#watcher.reportOf(id)),
       leaderId: member.nodeId,
-      turnAgeMs: clock.monotonicMs() - this.#turnSinceMs,
+      attemptAgeMs: clock.monotonicMs() - this.#attemptSinceMs,
       areVotersChanging: member.raft.configuration.joint,
       trustProblem: this.#checkTrust(member.store, rollout),
     }
   }
 
   #onPeer({ nodeId, reachable }: PeerState): void {
-    const turn = this.#stored()?.turn
-    if (turn?.nodeId === nodeId && !reachable && this.#restartedAttempt !== turn.attemptId) {
-      this.#restartedAttempt = turn.attemptId
-      this.#turnSinceMs = this.#components.clock.monotonicMs()
+    const attempt = this.#stored()?.turn
+    if (attempt?.nodeId === nodeId && !reachable && this.#restartedAttempt !== attempt.attemptId) {
+      this.#restartedAttempt = attempt.attemptId
+      this.#attemptSinceMs = this.#components.clock.monotonicMs()
     }
     this.#watcher.forgetStatus(nodeId)
   }
@@ -160,10 +160,10 @@ export class RolloutLoop implements LoopBody {
     if (isRestarted) this.#watcher.forgetAll()
     const [ended, begun] = [before?.turn, after?.turn]
     if (ended?.attemptId === begun?.attemptId) return
-    this.#turnSinceMs = clock.monotonicMs()
+    this.#attemptSinceMs = clock.monotonicMs()
     if (begun !== undefined) this.#watcher.forgetStatus(begun.nodeId)
     if (ended !== undefined && !votersOf(member).includes(ended.nodeId))
-      this.#watcher.countTurn(ended.nodeId)
+      this.#watcher.countAttempt(ended.nodeId)
   }
 }
 

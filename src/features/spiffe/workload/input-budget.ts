@@ -11,7 +11,7 @@ export const BYTES_PER_SECOND = 512 << 10
 /** How much unused time a task can save up. */
 export const BURST_MS = 2_000
 
-/** The most that a connection delivers in one turn of the event loop. */
+/** The most that a connection delivers in one iteration of the event loop. */
 const SLICE_BYTES = 1 << 10
 
 /** The cost of work that takes longer than its size suggests, in bytes. */

@@ -301,33 +301,33 @@ for (const step of ['fetch', 'install', 'confirm']) {
   })
 }
 
-test('a hand-over loses no write and keeps no volume, and can be called off', async (t) => {
+test('a requested takeover loses no write and keeps no volume, and can be called off', async (t) => {
   const { pair, a, b, disks, rows } = await setUp(t)
-  await a.handOver('first')
+  await a.yieldToStandby('first')
   await a.run()
   t.is(a.copy.granted, undefined)
   await pair.settled()
   disks.write('a/db/rows', '12')
-  await a.handOver('second')
+  await a.yieldToStandby('second')
   await b.run()
   fs.appendFileSync(disks.path('b/db/rows'), '3')
   await pair.connect()
   t.deepEqual([rows('a/db'), (await a.volumes.list()).length], ['123', 1])
 })
 
-test('a hand-over pauses a job that uses the volume', async (t) => {
+test('a requested takeover pauses a job that uses the volume', async (t) => {
   const { a, disks, rows } = await setUp(t)
   await a.open({ ...a.task, id: 'job', serviceId: 'job' })
   disks.write('a/db/rows', '12')
-  await a.handOver('request')
+  await a.yieldToStandby('request')
   t.deepEqual([rows('b/db'), disks.pauses], ['12', 2])
 })
 
-test('a hand-over is refused if its final copy cannot succeed', async (t) => {
+test('a requested takeover is refused if its final copy cannot succeed', async (t) => {
   const { pair, a, b, disks } = await setUp(t)
   await a.stop()
   DAMAGE.removed(disks.path('a/db'))
-  a.set({ verdict: 'hand-over', partner: { id: 'pair', turn: 0, activity: 'idle', request: 'x' } })
+  a.set({ verdict: 'yield', partner: { id: 'pair', turn: 0, activity: 'idle', request: 'x' } })
   await pair.settled()
   t.deepEqual([a.copy.granted, b.copy.refused], [undefined, 'x'])
 })
@@ -343,7 +343,7 @@ test('a copy does not expire during the wait after a boot', async (t) => {
 test('the task decides whether data is needed, and whether it can be copied', async (t) => {
   const { a, b } = await setUp(t)
   a.replaceTask({ spec: specOf([]) })
-  await a.handOver('request')
+  await a.yieldToStandby('request')
   t.is(a.copy.state, 'unneeded')
   const anchor = { ...DB, VolumeOptions: { Labels: { [HOST_PATH_LABEL]: '/srv' } } }
   b.replaceTask({ spec: specOf([anchor]) })

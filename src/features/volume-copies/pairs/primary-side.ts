@@ -74,14 +74,14 @@ export class PrimarySide {
   onChange(): boolean {
     const { verdict, isStopped, partner, activity, task, isStuck } = this.#data.local
     if (activity === 'running') this.#writer = task
-    const request = verdict === 'hand-over' && isStopped ? partner?.request : undefined
+    const request = verdict === 'yield' && isStopped ? partner?.request : undefined
     if (request !== this.#request) this.interrupt()
     this.#request = request
     const hasBecomeStuck = this.#followStuck(isStuck === true && verdict === 'run')
     const before = this.#situation
     const intervalMs = this.#data.policy.standbyIntervalMs
-    const handOver = request && [request, task?.id]
-    this.#situation = [verdict, handOver, partner?.turn, this.#writer?.id, intervalMs].join()
+    const finalCopy = request && [request, task?.id]
+    this.#situation = [verdict, finalCopy, partner?.turn, this.#writer?.id, intervalMs].join()
     return hasBecomeStuck || before !== this.#situation
   }
 
@@ -201,7 +201,7 @@ export class PrimarySide {
           ? await (await loadCopies()).onRequest(request, nodeId)
           : await this.#send({ type: 'session', request }, options),
     })
-    // A job may still be using the volumes after the task has stopped for a hand-over.
+    // A job may still be using the volumes after the task has stopped for a takeover.
     const active = await this.#components.volumes.activeVolumes()
     const isUnused = this.#request !== undefined && !names.some((name) => active.has(name))
     const containers = isUnused ? 'stopped' : 'pause'

@@ -201,9 +201,9 @@ export class PairNode {
   }
 
   /** Stops the task for the partner's request, and waits for the grant. */
-  async handOver(request: string): Promise<void> {
+  async yieldToStandby(request: string): Promise<void> {
     const partner = { ...defined(this.local.partner, 'a partner'), request }
-    this.set({ verdict: 'hand-over', partner })
+    this.set({ verdict: 'yield', partner })
     await this.stop()
     await until(() => this.copy.granted === request)
   }

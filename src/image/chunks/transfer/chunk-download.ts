@@ -84,7 +84,7 @@ export class ChunkDownload {
       this.#lastProgressMs = components.clock.monotonicMs()
     })
     this.#uplink =
-      task.turn && new UplinkShare(task.turn, this.#peers, task.partial, components.random)
+      task.permit && new UplinkShare(task.permit, this.#peers, task.partial, components.random)
   }
 
   /**
@@ -122,12 +122,12 @@ export class ChunkDownload {
 
   async #updateUplink(uplink: UplinkShare, signal: AbortSignal): Promise<void> {
     await uplink.update(signal)
-    const isWaiting = this.#task.turn?.isWaiting === true || this.#peers.isAwaitingBetterSource
+    const isWaiting = this.#task.permit?.isWaiting === true || this.#peers.isAwaitingBetterSource
     // These waits have their own limits.
     if (isWaiting) this.#lastProgressMs = this.#components.clock.monotonicMs()
   }
 
-  /** Waits for a request to end. A node at a site must also notice when the turn changes. */
+  /** Waits for a request to end. A node at a site must also notice when the permit changes. */
   async #untilNextStep(requests: Map<number, Promise<void>>, signal: AbortSignal): Promise<void> {
     const tick = this.#uplink && [delay(this.#components.clock, POLL_INTERVAL_MS, signal)]
     await Promise.race([...requests.values(), ...(tick ?? [])])
@@ -276,7 +276,7 @@ export class ChunkDownload {
     timeout?: AbortSignal,
   ): AsyncGenerator<VerifiedRun> {
     const { clock, peers, log } = this.#components
-    const { diffId, partial, turn } = this.#task
+    const { diffId, partial, permit } = this.#task
     const { peer } = order
     const query = this.#buildRequest(order)
     const startMs = clock.monotonicMs()
@@ -295,7 +295,7 @@ export class ChunkDownload {
       }
       const onPiece = (): void => {
         watchdog.extend()
-        turn?.onProgress()
+        permit?.onProgress()
       }
       for await (const frame of readFrames(withProgress(source, onPiece), onHeader)) {
         bytes += frame.packed.length

@@ -30,7 +30,7 @@ import type { BaseComponents } from '../../../base/components.ts'
  */
 const MAX_CONCURRENT_FRAMES = 2
 /**
- * How long a frame may wait for its turn. This is well below the requester's timeout. Otherwise an
+ * How long a frame may wait in the queue. This is well below the requester's timeout. Otherwise an
  * overloaded node would spend all its time on frames whose requests have timed out.
  */
 const QUEUE_TIMEOUT_MS = 5_000

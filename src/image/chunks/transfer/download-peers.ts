@@ -6,7 +6,7 @@ import type { ImagePeers } from '../../interfaces.ts'
 import { abortError } from '../../single-flight.ts'
 import { NEAR, isAtOwnSite, isLastResort, ownSite } from '../../sites/source-ranks.ts'
 import { placeRank, siteNodesToSearch, sourceRank } from '../../sites/source-ranks.ts'
-import type { UplinkTurn } from '../../sites/uplink-turn.ts'
+import type { UplinkPermit } from '../../sites/uplink-permit.ts'
 import { stallWatchdog } from '../../stall-watchdog.ts'
 import type { ImageAccess } from '../../swarm-interfaces.ts'
 import { ChunkSet } from '../chunk-set.ts'
@@ -55,7 +55,7 @@ export interface DownloadTask {
   /** When this node first tried to fetch the layer, counting attempts that have failed. */
   readonly firstAttemptMs: number
   /** Undefined if this node has no site. */
-  readonly turn: UplinkTurn | undefined
+  readonly permit: UplinkPermit | undefined
 }
 
 /** A node that has all or part of the layer. */
@@ -141,7 +141,7 @@ export class DownloadPeers {
     return sourceRank(this.#components.peers, nodeId, isCopy)
   }
 
-  /** Adds the node that has the site's turn, and as many of the others as the links allow. */
+  /** Adds the node that has the site's permit, and as many of the others as the links allow. */
   addSiteNodes(holder: string | undefined, others: readonly string[]): void {
     const isNew = (nodeId: string): boolean =>
       !this.#peers.has(nodeId) && isAtOwnSite(this.#components.peers, nodeId)
@@ -209,7 +209,7 @@ export class DownloadPeers {
     const isWorthPolling = (peer: Peer): boolean => {
       const rank = this.rankOf(peer)
       if (rank === NEAR) return peer.held !== undefined
-      if (this.#task.turn?.isMine === false) return false
+      if (this.#task.permit?.isMine === false) return false
       // A last resort may refer this node to a better source.
       return peer.held === undefined ? rank === bestRank && isLastResort(rank) : rank < bestRank
     }

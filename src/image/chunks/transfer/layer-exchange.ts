@@ -9,7 +9,7 @@
  * - Each chunk is verified on arrival, and a peer that sends a bad one is banned for the rest of
  *   the layer's download. If an index produces the wrong layer, it is discarded and the peers that
  *   reported it are banned.
- * - The nodes of a site take turns, so that the index and each chunk cross the uplink only once
+ * - The nodes of a site share a permit, so that the index and each chunk cross the uplink only once
  *   (`uplink-share.ts`).
  * - Frames shrink on slow or unreliable links, and downloaded chunks survive restarts.
  */
@@ -24,7 +24,7 @@ import type { DiskReserve } from '../../storage/disk-reserve.ts'
 import { SingleFlight, abortError } from '../../single-flight.ts'
 import { NEAR, bestSourcesFirst, isAtOwnSite } from '../../sites/source-ranks.ts'
 import { isLastResort, sourceRank } from '../../sites/source-ranks.ts'
-import { UplinkTurns, type UplinkTurn } from '../../sites/uplink-turn.ts'
+import { UplinkPermits, type UplinkPermit } from '../../sites/uplink-permit.ts'
 import { BUSY_PEER_TIMEOUT_MS, stallWatchdog } from '../../stall-watchdog.ts'
 import type { LayerSource } from '../../unpack/layer-unpacker.ts'
 import { PartialLayer } from './partial-layer.ts'
@@ -75,7 +75,7 @@ interface LayerSearch {
 
 /** Fetches layers from peers and serves layers to them. */
 export class LayerExchange {
-  readonly turns: UplinkTurns
+  readonly permits: UplinkPermits
   readonly #components: ExchangeComponents
   readonly #layers: LayerTarget
   readonly #reserve: DiskReserve
@@ -100,7 +100,7 @@ export class LayerExchange {
     this.#reserve = options.reserve
     this.#directory = options.directory
     this.#packer = new FramePacker(options.layers)
-    this.turns = new UplinkTurns(components)
+    this.permits = new UplinkPermits(components)
   }
 
   /** Starts serving other nodes. `assertMayFetch` controls access. */
@@ -108,7 +108,7 @@ export class LayerExchange {
     const components = { ...this.#components, packer: this.#packer, assertMayFetch }
     const isCopy = (diffId: Digest): boolean => this.#copiedLayers.has(diffId)
     serveChunks({ ...components, isCopy, find: (diffId) => this.find(diffId) })
-    this.turns.serve()
+    this.permits.serve()
     serveCostQueries(this.#components.peers, this.#layers)
   }
 
@@ -159,14 +159,14 @@ export class LayerExchange {
     const bannedPeers = new Set<string>()
     for (;;) {
       const responses = await this.#findHolders(diffId, bannedPeers, signal)
-      using turn = responses.size > 0 ? this.turns.join(diffId) : undefined
-      if (turn !== undefined)
-        await this.#waitForIndex(turn, { diffId, responses, signal }, bannedPeers)
+      using permit = responses.size > 0 ? this.permits.join(diffId) : undefined
+      if (permit !== undefined)
+        await this.#waitForIndex(permit, { diffId, responses, signal }, bannedPeers)
       const indexDigest = mostCommonIndex(responses.values())
       if (indexDigest === undefined) return false
       const holders = [...responses].filter(([, response]) => response.indexDigest === indexDigest)
-      const encoded = await this.#downloadIndex(diffId, { indexDigest, holders, turn }, signal)
-      const task = { responses: new Map(holders), bannedPeers, turn }
+      const encoded = await this.#downloadIndex(diffId, { indexDigest, holders, permit }, signal)
+      const task = { responses: new Map(holders), bannedPeers, permit }
       if (
         encoded !== undefined &&
         (await this.#downloadAndUnpack(diffId, encoded, { task, signal }))
@@ -179,7 +179,7 @@ export class LayerExchange {
 
   /** Waits until a node at this site has the layer's index, or this node may fetch it. */
   async #waitForIndex(
-    turn: UplinkTurn,
+    permit: UplinkPermit,
     search: LayerSearch,
     bannedPeers: ReadonlySet<string>,
   ): Promise<void> {
@@ -189,10 +189,10 @@ export class LayerExchange {
         isAtOwnSite(this.#components.peers, id) ? [found] : [],
       )
     const retryAtMs = new Map<string, number>()
-    await turn.wait(signal, async () => {
+    await permit.wait(signal, async () => {
       if (atSite().length > 0) return true
       const nowMs = this.#components.clock.monotonicMs()
-      const nodeIds = turn.others
+      const nodeIds = permit.others
         .filter((nodeId) => !bannedPeers.has(nodeId) && (retryAtMs.get(nodeId) ?? 0) <= nowMs)
         .slice(0, MAX_CONCURRENT_DIALS)
       for (const nodeId of nodeIds) retryAtMs.set(nodeId, nowMs + NEIGHBOUR_RETRY_MS)
@@ -212,7 +212,7 @@ export class LayerExchange {
       task,
       signal,
     }: {
-      readonly task: Pick<DownloadTask, 'responses' | 'bannedPeers' | 'turn'>
+      readonly task: Pick<DownloadTask, 'responses' | 'bannedPeers' | 'permit'>
       readonly signal: AbortSignal
     },
   ): Promise<boolean> {
@@ -232,7 +232,7 @@ export class LayerExchange {
         await new ChunkDownload(components, { ...task, diffId, partial, firstAttemptMs }).run(
           signal,
         )
-        task.turn?.setMissingBytes(null)
+        task.permit?.setMissingBytes(null)
         const isUnpacked = await this.#unpack(diffId, partial, signal)
         isFinished = isUnpacked || (await partial.dropDamaged()) === 0
         if (isFinished) return isUnpacked
@@ -324,9 +324,9 @@ export class LayerExchange {
     {
       indexDigest,
       holders,
-      turn,
+      permit,
     }: {
-      readonly turn: UplinkTurn | undefined
+      readonly permit: UplinkPermit | undefined
       readonly indexDigest: Digest
       readonly holders: readonly (readonly [string, NonNullable<LayerResponse>])[]
     },
@@ -344,7 +344,7 @@ export class LayerExchange {
         const options = { signal: watchdog.signal }
         for await (const piece of peers.download(nodeId, CHUNK_METHODS.index, request, options)) {
           watchdog.extend()
-          turn?.onProgress()
+          permit?.onProgress()
           pieces.push(piece)
           length += piece.length
           if (length > INDEX_BYTES_MAX)

@@ -9,7 +9,7 @@ import { ManualClock } from '../../../control/testing/manual-clock.ts'
 import type { ImagePeers } from '../../interfaces.ts'
 import { sha256 } from '../../oci/digest.ts'
 import { serveSearches } from '../../peers/holder-search-server.ts'
-import { TURN_METHOD } from '../../sites/turn-arbiter.ts'
+import { PERMIT_METHOD } from '../../sites/permit-arbiter.ts'
 import { DiskReserve } from '../../storage/disk-reserve.ts'
 import { temporaryDirectory } from '../../testing/image-fixtures.ts'
 import { MemoryLayers } from '../../testing/memory-layers.ts'
@@ -212,7 +212,7 @@ test.serial('a node of an older release fetches for itself, and blocks nobody', 
     sites: () => undefined,
     handle: (method, handler) =>
       peers.handle(method, (...request) => {
-        if (method.name !== TURN_METHOD.name) return handler(...request)
+        if (method.name !== PERMIT_METHOD.name) return handler(...request)
         throw new SwarmError('UNIMPLEMENTED', 'unknown method')
       }),
   })

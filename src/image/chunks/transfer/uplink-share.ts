@@ -1,10 +1,10 @@
 /**
  * Decides which chunks a node at a site requests over the uplink: only those that no working node
- * at the site has, and only while it has the site's turn (`sites/uplink-turn.ts`).
+ * at the site has, and only while it has the site's permit (`sites/uplink-permit.ts`).
  */
 import type { Random } from '../../../base/random.ts'
 import { NEAR } from '../../sites/source-ranks.ts'
-import type { UplinkTurn } from '../../sites/uplink-turn.ts'
+import type { UplinkPermit } from '../../sites/uplink-permit.ts'
 import { ChunkSet } from '../chunk-set.ts'
 import type { DownloadPeers, Peer } from './download-peers.ts'
 import type { PartialLayer } from './partial-layer.ts'
@@ -16,17 +16,17 @@ import type { PartialLayer } from './partial-layer.ts'
 const REQUEST_BYTES_MAX = 1 << 20
 
 export class UplinkShare {
-  readonly #turn: UplinkTurn
+  readonly #permit: UplinkPermit
   readonly #peers: DownloadPeers
   readonly #partial: PartialLayer
   readonly #initiallyMissingBytes: number
-  /** Random, so that two nodes that both believe they have the turn fetch different chunks. */
+  /** Random, so that two nodes that both believe they have the permit fetch different chunks. */
   readonly #firstChunk: number
-  /** Whether this node has the turn, and has searched the site since it got it. */
+  /** Whether this node has the permit, and has searched the site since it got it. */
   #isOpen = false
 
-  constructor(turn: UplinkTurn, peers: DownloadPeers, partial: PartialLayer, random: Random) {
-    this.#turn = turn
+  constructor(permit: UplinkPermit, peers: DownloadPeers, partial: PartialLayer, random: Random) {
+    this.#permit = permit
     this.#peers = peers
     this.#partial = partial
     this.#initiallyMissingBytes = partial.missingBytes
@@ -37,14 +37,14 @@ export class UplinkShare {
     return this.#isOpen
   }
 
-  /** Claims or gives up the turn, depending on what the site has by now. @throws ABORTED */
+  /** Claims or gives up the permit, depending on what the site has by now. @throws ABORTED */
   async update(signal: AbortSignal): Promise<void> {
-    const [turn, peers] = [this.#turn, this.#peers]
-    peers.addSiteNodes(turn.holder, turn.others)
-    turn.setMissingBytes(this.#isNeeded() ? this.#initiallyMissingBytes : null)
-    const { isMine } = turn
+    const [permit, peers] = [this.#permit, this.#peers]
+    peers.addSiteNodes(permit.holder, permit.others)
+    permit.setMissingBytes(this.#isNeeded() ? this.#initiallyMissingBytes : null)
+    const { isMine } = permit
     if (isMine && !this.#isOpen) await peers.searchSite(signal)
-    this.#isOpen = isMine && turn.isMine
+    this.#isOpen = isMine && permit.isMine
   }
 
   /** Picks the chunks for one request to a peer outside the site. */

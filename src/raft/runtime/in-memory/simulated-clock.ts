@@ -3,7 +3,7 @@
  * creation, and all work triggered by one timer runs before the next fires. Tests that use real
  * disks can set `pace`, the number of real milliseconds that each simulated millisecond takes.
  */
-import { setImmediate as turn, setTimeout as sleep } from 'node:timers/promises'
+import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
 import type { Clock, Timer } from '../../base/clock.ts'
 
 interface PendingTimer {
@@ -49,12 +49,12 @@ export class SimulatedClock implements Clock {
   /** Advances the clock by `durationMs`, firing timers one by one. */
   async advance(durationMs: number): Promise<void> {
     const endMs = this.#nowMs + durationMs
-    await turn()
+    await setImmediate()
     for (let next = this.#nextTimer(endMs); next !== undefined; next = this.#nextTimer(endMs)) {
       await this.#elapse(next.dueMs)
       if (!this.#pending.delete(next)) continue
       next.callback()
-      await turn()
+      await setImmediate()
     }
     await this.#elapse(endMs)
   }
@@ -69,7 +69,7 @@ export class SimulatedClock implements Clock {
    */
   async advanceUntil(condition: () => boolean, limitMs: number): Promise<boolean> {
     const endMs = this.#nowMs + limitMs
-    await turn()
+    await setImmediate()
     while (!condition() && this.#nowMs < endMs) {
       const next = this.#nextTimer(endMs)
       const dueMs = Math.min(next?.dueMs ?? endMs, endMs, this.#nowMs + POLL_INTERVAL_MS)

@@ -15,7 +15,7 @@ import {
   writeAll,
 } from '../../testing/cluster-helpers.ts'
 import { MemoryCluster } from '../../testing/memory-cluster.ts'
-import type { Leadership } from './handover.ts'
+import type { Leadership } from './leadership-changes.ts'
 
 test('a leader that loses its quorum steps down within two election timeouts', async (t) => {
   await using cluster = await MemoryCluster.start(2)

@@ -1,6 +1,6 @@
 /**
  * The core's apply thread. It passes committed entries to the state machine in order, for at most
- * `APPLY_SLICE_MS` per turn, so that a long replay never delays heartbeats or votes. Empty entries
+ * `APPLY_SLICE_MS` at a time, so that a long replay never delays heartbeats or votes. Empty entries
  * (barriers and a new leader's first entry) and configuration changes are not passed on. The
  * entries of a restore are collected, and replace the state in one step when the restore ends
  * (`restore-entries.ts`).

@@ -1,6 +1,6 @@
 /**
  * Encodes message batches for transports: a version byte, then a msgpack array of rows
- * (`message-rows.ts`). One frame holds all the messages that one turn of the driver produces for
+ * (`message-rows.ts`). One frame holds all the messages that one cycle of the driver produces for
  * one peer.
  */
 import { Packr } from 'msgpackr'

@@ -22,7 +22,7 @@ interface ScheduledEvent {
  * Number of events to run before yielding to the real event loop, which reports unhandled
  * rejections.
  */
-const EVENTS_PER_TURN = 512
+const EVENTS_PER_SLICE = 512
 
 interface EventLoopOptions {
   readonly timersFirst: boolean
@@ -93,7 +93,7 @@ export class EventLoop {
       } catch (error) {
         return finish(() => reject(error))
       }
-      if (this.count % EVENTS_PER_TURN === 0) {
+      if (this.count % EVENTS_PER_SLICE === 0) {
         unblock()
         setImmediate(() => {
           unblock = this.#block()

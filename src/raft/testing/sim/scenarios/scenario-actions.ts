@@ -220,9 +220,9 @@ function rotateLeadership(builder: ScenarioBuilder): void {
   builder.blackHole(0.61, ~localSiteMask & (NODE_MASK_RANGE - 1), rng.between(6, 9))
   builder.partition(0.62, { shape: 'split', target: slow, sideMask: localSiteMask }, 4)
   builder.write(0.63, slow, rng.integer(1, 3))
-  const handoverAt = rng.between(2.2, 3.5)
-  builder.partition(handoverAt, { shape: 'pair', target: 'leader', sideMask: slow }, 4)
-  const next = handoverAt + rng.between(0.2, 0.9)
+  const transferAt = rng.between(2.2, 3.5)
+  builder.partition(transferAt, { shape: 'pair', target: 'leader', sideMask: slow }, 4)
+  const next = transferAt + rng.between(0.2, 0.9)
   builder.isolate(next, 'leader', 3)
   builder.write(next + rng.between(1, 2.5), 'leader', 1)
 }

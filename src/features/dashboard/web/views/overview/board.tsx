@@ -12,7 +12,7 @@ import { Link, followLink, pathOf, useQuery } from '../../router.tsx'
 import { groupBySite } from '../../swarm/sites.ts'
 import { nodeLabel, roleText, slotKey } from '../../swarm/states.ts'
 import { boardColumns, isSameColumn, type BoardColumn, type Tile } from './board-model.ts'
-import { useTileMoves } from './tile-moves.ts'
+import { useTileAnimation } from './tile-animation.ts'
 
 /** Beyond either limit, the board is compact unless the user chooses otherwise. */
 const DETAILED_COLUMNS_MAX = 12
@@ -30,7 +30,7 @@ export function Board(): JSX.Element {
     columns.some(({ tiles }) => tiles.length > DETAILED_TILES_MAX)
   const isCompact = layout === '' ? isLarge : layout === 'compact'
   const board = useRef<HTMLDivElement>(null)
-  useTileMoves(board, { isEnabled: !isCompact && !isLarge })
+  useTileAnimation(board, { isEnabled: !isCompact && !isLarge })
   const renderColumn = (column: BoardColumn): JSX.Element => (
     <Column
       key={column.node?.ID}

@@ -7,7 +7,7 @@ import { Card } from '../../components/layout.tsx'
 import { Empty, Loaded } from '../../components/notices.tsx'
 import { Table, type Column } from '../../components/table.tsx'
 import { changeText, type ChangeText } from './change-text.ts'
-import { UPDATE_TITLES } from './rollout.tsx'
+import { UPDATE_TITLES } from './current-update.tsx'
 import { routePath } from '../../api/api.ts'
 
 const COLUMNS: readonly Column<ChangeText>[] = [

@@ -17,7 +17,7 @@ import { findByName } from '../../swarm/swarm-state.ts'
 import { Definition } from './definition.tsx'
 import { Explanation } from './explanation.tsx'
 import { LastUpdate } from './last-update.tsx'
-import { Rollout } from './rollout.tsx'
+import { CurrentUpdate } from './current-update.tsx'
 import { Schedule } from './schedule.tsx'
 import { ServiceActions } from './service-actions.tsx'
 import { modeText, portsText, replicasText } from './service-text.ts'
@@ -73,7 +73,7 @@ function ServicePage({ service }: { readonly service: ServiceSummary }): JSX.Ele
       actions={<ServiceActions service={service} />}
     >
       <ProblemList problems={problemsOf(service.ID, swarm.status.Problems)} />
-      <Rollout {...props} />
+      <CurrentUpdate {...props} />
       <Tabs
         tabs={[
           { name: 'overview', text: 'Overview', content: <Summary {...props} /> },

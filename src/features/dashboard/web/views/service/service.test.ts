@@ -2,7 +2,7 @@ import test from 'ava'
 import type { TaskSummary } from '../../../../../api/changes/change-json.ts'
 import { timeline, withObservation } from '../task/timeline.ts'
 import { changeText } from './change-text.ts'
-import { rolloutProgress, slotsOf } from './slots.ts'
+import { updateProgress, slotsOf } from './slots.ts'
 
 const at = (second: number): string => new Date(Date.UTC(2026, 0, 1, 0, 0, second)).toISOString()
 
@@ -43,14 +43,14 @@ test('a global service has a slot for each node', (t) => {
   )
 })
 
-test('a rollout counts only running tasks of the current spec as updated', (t) => {
+test('an update counts only running tasks of the current spec as updated', (t) => {
   const tasks = [
     task('new'),
     task('starting', { State: 'starting' }),
     task('stopping', { DesiredState: 'shutdown', IsOutdated: true }),
     task('ended', { State: 'shutdown', DesiredState: 'shutdown', IsOutdated: true }),
   ]
-  t.deepEqual(rolloutProgress({ DesiredTasks: 2 }, tasks), { updated: 1, outdated: 1, total: 2 })
+  t.deepEqual(updateProgress({ DesiredTasks: 2 }, tasks), { updated: 1, outdated: 1, total: 2 })
 })
 
 test('changed fields get readable names and units', (t) => {

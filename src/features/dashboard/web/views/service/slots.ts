@@ -1,4 +1,4 @@
-/** Groups a service's tasks by slot, and measures how far a rollout has got. */
+/** Groups a service's tasks by slot, and measures how far an update has got. */
 import type { ServiceSummary, TaskSummary } from '../../../../../api/changes/change-json.ts'
 import { hasEnded, isWanted, slotKey } from '../../swarm/states.ts'
 
@@ -21,7 +21,7 @@ export function slotsOf(tasks: readonly TaskSummary[]): readonly Slot[] {
     .toSorted((a, b) => a.current.Slot - b.current.Slot || a.key.localeCompare(b.key))
 }
 
-export interface RolloutProgress {
+export interface UpdateProgress {
   /** Replicas that run the current spec. */
   readonly updated: number
   /** Tasks that still run an earlier spec. */
@@ -29,10 +29,10 @@ export interface RolloutProgress {
   readonly total: number
 }
 
-export function rolloutProgress(
+export function updateProgress(
   { DesiredTasks: total }: Pick<ServiceSummary, 'DesiredTasks'>,
   tasks: readonly TaskSummary[],
-): RolloutProgress {
+): UpdateProgress {
   const running = tasks.filter(({ State }) => State === 'running')
   const updated = running.filter((task) => isWanted(task) && task.IsOutdated !== true).length
   const outdated = running.filter(({ IsOutdated }) => IsOutdated === true).length

@@ -17,7 +17,7 @@ interface Layout {
 }
 
 /** The board must be the offset parent of its tiles. Measuring them forces a layout. */
-export function useTileMoves(
+export function useTileAnimation(
   board: RefObject<HTMLElement | null>,
   { isEnabled }: { readonly isEnabled: boolean },
 ): void {

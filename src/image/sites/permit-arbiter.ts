@@ -1,9 +1,9 @@
 /**
  * Decides which node of a site may fetch a digest over the uplink. The nodes that want the digest
- * send their claims to the same arbiter several times a second (`uplink-turn.ts`).
+ * send their claims to the same arbiter several times a second (`uplink-permit.ts`).
  *
- * The arbiter needs neither the content nor a leader, and keeps its state only in memory. A turn is
- * not a lock: if two nodes believe that they have it, they only waste bandwidth.
+ * The arbiter needs neither the content nor a leader, and keeps its state only in memory. A permit
+ * is not a lock: if two nodes believe that they have it, they only waste bandwidth.
  */
 import * as z from 'zod'
 import { BoundedMap } from '../../base/bounded-map.ts'
@@ -18,18 +18,19 @@ import { isAtOwnSite } from './source-ranks.ts'
 /** A claim that is not repeated within this time is dropped. */
 const CLAIM_TTL_MS = 10_000
 /** A node that receives nothing for this long must let the other nodes go first. */
-export const TURN_STALL_MS = 30_000
+export const PERMIT_STALL_MS = 30_000
 /** Maximum number of digests with claims. The least recently claimed ones are forgotten. */
 const DIGESTS_MAX = 256
 const OTHERS_MAX = 8
 
 /**
  * The `missingBytes` of a node that does not know yet how much it lacks. Such a node goes first,
- * and the turn is assigned again once it knows.
+ * and the permit is assigned again once it knows.
  */
 export const UNKNOWN_BYTES = 0
 
-export const TURN_METHOD = meshMethod({
+export const PERMIT_METHOD = meshMethod({
+  // The released name of a permit.
   name: 'image.turn',
   callers: 'members',
   request: () =>
@@ -39,27 +40,27 @@ export const TURN_METHOD = meshMethod({
       missingBytes: z.int().nonnegative().nullable(),
       /** Changes whenever the node makes progress. */
       progress: z.int().nonnegative(),
-      /** The node that had the turn in the last response, which a new arbiter adopts. */
+      /** The node that had the permit in the last response, which a new arbiter adopts. */
       holder: z.string().max(64).optional(),
     }),
   response: () =>
     z.object({
-      /** The node that has the turn. */
+      /** The node that has the permit. */
       holder: z.string().max(64).optional(),
       /** Some of the other nodes that have part of the content. */
       others: z.array(z.string().max(64)).max(OTHERS_MAX),
     }),
 })
 
-export type TurnRequest = RequestOf<typeof TURN_METHOD>
-export type TurnResponse = ResponseOf<typeof TURN_METHOD>
+export type PermitRequest = RequestOf<typeof PERMIT_METHOD>
+export type PermitResponse = ResponseOf<typeof PERMIT_METHOD>
 
 interface Claim {
   readonly missingBytes: number | null
   readonly progress: number
   /** Monotonic time. */
   readonly receivedAtMs: number
-  /** How often the node has had the turn without making progress. */
+  /** How often the node has had the permit without making progress. */
   stalls: number
 }
 
@@ -67,7 +68,7 @@ interface Contest {
   /** By node ID, in order of arrival. */
   readonly claims: Map<string, Claim>
   holder: string | undefined
-  /** When the holder got the turn or last made progress. */
+  /** When the holder got the permit or last made progress. */
   progressAtMs: number
 }
 
@@ -76,7 +77,7 @@ interface Components {
   readonly peers: ImagePeers
 }
 
-export class TurnArbiter {
+export class PermitArbiter {
   readonly #components: Components
   readonly #contests = new BoundedMap<Digest, Contest>(DIGESTS_MAX)
 
@@ -86,13 +87,13 @@ export class TurnArbiter {
 
   serve(): void {
     const { peers } = this.#components
-    peers.handle(TURN_METHOD, (request, nodeId) => {
+    peers.handle(PERMIT_METHOD, (request, nodeId) => {
       if (isAtOwnSite(peers, nodeId)) return this.claim(request, nodeId)
       throw new SwarmError('PERMISSION_DENIED', `node ${nodeId} is not at this node's site`)
     })
   }
 
-  claim(request: TurnRequest, nodeId: string): TurnResponse {
+  claim(request: PermitRequest, nodeId: string): PermitResponse {
     const { missingBytes, progress } = request
     const nowMs = this.#components.clock.monotonicMs()
     const contest = this.#contestFor(request, nowMs)
@@ -110,7 +111,7 @@ export class TurnArbiter {
       if (missingBytes === null || hasMeasured) contest.holder = undefined
     }
     this.#dropDeadClaims(claims, nowMs)
-    assignTurn(contest, nowMs)
+    assignPermit(contest, nowMs)
     const others = [...claims]
       .filter(([other, claim]) => other !== nodeId && claim.missingBytes !== UNKNOWN_BYTES)
       .toSorted(([, a], [, b]) => (a.missingBytes ?? 0) - (b.missingBytes ?? 0))
@@ -119,7 +120,7 @@ export class TurnArbiter {
     return contest.holder === undefined ? { others } : { holder: contest.holder, others }
   }
 
-  #contestFor({ digest, holder }: TurnRequest, nowMs: number): Contest {
+  #contestFor({ digest, holder }: PermitRequest, nowMs: number): Contest {
     const known = this.#contests.get(digest)
     const contest = known ?? { claims: new Map<string, Claim>(), holder, progressAtMs: nowMs }
     if (known === undefined && holder !== undefined) {
@@ -139,13 +140,13 @@ export class TurnArbiter {
 }
 
 /**
- * A holder keeps the turn while it makes progress. The next one is the node that lacks the least,
+ * A holder keeps the permit while it makes progress. The next one is the node that lacks the least,
  * because its earlier version of the content also serves as a compression dictionary.
  */
-function assignTurn(contest: Contest, nowMs: number): void {
+function assignPermit(contest: Contest, nowMs: number): void {
   const current = contest.claims.get(contest.holder ?? '')
   if (current !== undefined) {
-    if (nowMs - contest.progressAtMs < TURN_STALL_MS) return
+    if (nowMs - contest.progressAtMs < PERMIT_STALL_MS) return
     current.stalls++
   }
   const [next] = [...contest.claims]

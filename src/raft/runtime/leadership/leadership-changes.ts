@@ -20,13 +20,13 @@ export interface Leadership {
 }
 
 /** The subset of `Raft` that these functions use. */
-interface HandoverMember extends Leader {
+interface Member extends Leader {
   readonly role: Role
   onLeadership(listener: (leadership: Leadership) => void): () => void
 }
 
-export interface HandoverComponents {
-  readonly raft: HandoverMember
+export interface LeadershipComponents {
+  readonly raft: Member
   readonly driver: Pick<
     Driver<unknown>,
     'emitter' | 'calls' | 'act' | 'core' | 'links' | 'membership' | 'options' | 'isRunning'
@@ -35,7 +35,7 @@ export interface HandoverComponents {
 
 /** Transfers leadership to `to` or the best voter. The caller must check that this member leads. */
 export async function transferLeadership(
-  { raft, driver }: HandoverComponents,
+  { raft, driver }: LeadershipComponents,
   to: ServerId | undefined,
   options: CallOptions,
 ): Promise<void> {
@@ -64,7 +64,7 @@ export async function transferLeadership(
 
 /** Tries to transfer leadership, and steps down even if no voter takes over. */
 export async function stepDown(
-  components: HandoverComponents,
+  components: LeadershipComponents,
   options: CallOptions,
 ): Promise<void> {
   const { raft, driver } = components
@@ -82,7 +82,7 @@ export async function stepDown(
 
 /** Starts an election immediately. */
 export async function campaign(
-  { raft, driver }: HandoverComponents,
+  { raft, driver }: LeadershipComponents,
   options: CallOptions,
 ): Promise<void> {
   if (raft.role === 'leader') return
@@ -103,6 +103,6 @@ export async function campaign(
   }
 }
 
-function electionTimeoutMs({ options, links }: HandoverComponents['driver']): number {
+function electionTimeoutMs({ options, links }: LeadershipComponents['driver']): number {
   return options.tickMs * options.electionTicks + links.lateMs
 }

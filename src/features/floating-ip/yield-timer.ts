@@ -2,19 +2,19 @@
 import { backoffMs } from '../../base/backoff.ts'
 
 /**
- * How long a holder must be outranked. A move breaks the connections to every port, so the shortest
- * wait outlasts the restart of a task. It doubles with each hand-over, to limit flapping.
+ * How long a holder must be outranked. Yielding breaks the connections to every port, so the
+ * shortest wait outlasts the restart of a task. It doubles each time it yields, to limit flapping.
  */
-export const HAND_OVER_WAIT = { minMs: 10_000, maxMs: 320_000 }
+export const YIELD_WAIT = { minMs: 10_000, maxMs: 320_000 }
 
-/** The wait returns to its minimum after this long without a hand-over. */
+/** The wait returns to its minimum after this long without yielding. */
 export const CALM_MS = 900_000
 
 type State =
   | { readonly type: 'competing' | 'yielding' }
   | { readonly type: 'waiting'; readonly untilMs: number }
 
-export class HandOver {
+export class YieldTimer {
   #state: State = { type: 'competing' }
   #recentCount = 0
   #lastMs = -Infinity
@@ -29,7 +29,7 @@ export class HandOver {
     else if (!node.isHeld) this.#state = { type: 'yielding' }
     else if (this.#state.type === 'competing') {
       if (nowMs - this.#lastMs >= CALM_MS) this.#recentCount = 0
-      const untilMs = nowMs + backoffMs(this.#recentCount, HAND_OVER_WAIT)
+      const untilMs = nowMs + backoffMs(this.#recentCount, YIELD_WAIT)
       this.#state = { type: 'waiting', untilMs }
     } else if (this.#state.type === 'waiting' && nowMs >= this.#state.untilMs) {
       this.#state = { type: 'yielding' }

@@ -1,8 +1,8 @@
 /**
- * Lets the nodes of a site take turns to fetch a digest over their uplink. The node with the turn
+ * Lets the nodes of a site fetch a digest over their uplink one at a time. The node with the permit
  * downloads what the site lacks, and the others get it from that node.
  *
- * The arbiter (`turn-arbiter.ts`) is the node with the lowest ID among those that respond. A node
+ * The arbiter (`permit-arbiter.ts`) is the node with the lowest ID among those that respond. A node
  * that reaches none with a lower ID is its own arbiter, so it never depends on any other node.
  */
 import { backoffMs } from '../../base/backoff.ts'
@@ -14,8 +14,8 @@ import type { ImagePeers } from '../interfaces.ts'
 import type { Digest } from '../oci/digest.ts'
 import { abortError } from '../single-flight.ts'
 import { ownSite, siteNodes } from './source-ranks.ts'
-import { TURN_METHOD, TurnArbiter, UNKNOWN_BYTES } from './turn-arbiter.ts'
-import type { TurnRequest, TurnResponse } from './turn-arbiter.ts'
+import { PERMIT_METHOD, PermitArbiter, UNKNOWN_BYTES } from './permit-arbiter.ts'
+import type { PermitRequest, PermitResponse } from './permit-arbiter.ts'
 
 /** The interval between claims. It doubles while nothing changes. */
 const CLAIM_INTERVAL = { minMs: 50, maxMs: 500 }
@@ -26,46 +26,46 @@ const ARBITER_TIMEOUT_MS = 3_000
 /** How long a node that failed to respond, or runs an older release, is not used as the arbiter. */
 const ARBITER_RETRY_MS = 30_000
 const FAILED_ARBITERS_MAX = 1_024
-/** A node that has received nothing for this long fetches the rest without a turn. */
-export const TURN_WAIT_MAX_MS = 60 * 60_000
+/** A node that has received nothing for this long fetches the rest without a permit. */
+export const PERMIT_WAIT_MAX_MS = 60 * 60_000
 
 interface Components extends ClockAndLog {
   readonly peers: ImagePeers
 }
 
-export class UplinkTurns {
+export class UplinkPermits {
   readonly #components: Components
-  readonly #arbiter: TurnArbiter
+  readonly #arbiter: PermitArbiter
   /** The monotonic time at which each node may be asked again. */
   readonly #failedArbiters = new BoundedMap<string, number>(FAILED_ARBITERS_MAX)
 
   constructor(components: Components) {
     this.#components = components
-    this.#arbiter = new TurnArbiter(components)
+    this.#arbiter = new PermitArbiter(components)
   }
 
   serve(): void {
     this.#arbiter.serve()
   }
 
-  /** Claims a turn until the result is disposed of. Returns undefined if this node has no site. */
-  join(digest: Digest): UplinkTurn | undefined {
+  /** Claims a permit until the result is disposed of. Returns undefined outside a site. */
+  join(digest: Digest): UplinkPermit | undefined {
     const { peers } = this.#components
     const selfId = peers.sites?.()?.selfId
     if (selfId === undefined || ownSite(peers) === undefined) return undefined
-    const send = (request: TurnRequest): Promise<TurnResponse> => this.#send(request, selfId)
-    return new UplinkTurn({ ...this.#components, send }, { digest, selfId })
+    const send = (request: PermitRequest): Promise<PermitResponse> => this.#send(request, selfId)
+    return new UplinkPermit({ ...this.#components, send }, { digest, selfId })
   }
 
   /** Never rejects. */
-  async #send(request: TurnRequest, selfId: string): Promise<TurnResponse> {
+  async #send(request: PermitRequest, selfId: string): Promise<PermitResponse> {
     const { clock, log, peers } = this.#components
     const candidates = siteNodes(peers).filter((nodeId) => nodeId < selfId)
     for (const nodeId of candidates.toSorted()) {
       if ((this.#failedArbiters.get(nodeId) ?? 0) > clock.monotonicMs()) continue
       using limit = deadline(clock, ARBITER_TIMEOUT_MS, `node ${nodeId}`)
       try {
-        return await peers.request(nodeId, TURN_METHOD, request, { signal: limit.signal })
+        return await peers.request(nodeId, PERMIT_METHOD, request, { signal: limit.signal })
       } catch (error) {
         log.debug({ peer: nodeId, err: error }, 'uplink claim failed')
         this.#failedArbiters.set(nodeId, clock.monotonicMs() + ARBITER_RETRY_MS)
@@ -75,16 +75,16 @@ export class UplinkTurns {
   }
 }
 
-type TurnComponents = Components & {
-  readonly send: (request: TurnRequest) => Promise<TurnResponse>
+type PermitComponents = Components & {
+  readonly send: (request: PermitRequest) => Promise<PermitResponse>
 }
 
 /** This node's claim on the uplink for one digest, which it repeats in the background. */
-export class UplinkTurn implements Disposable {
-  readonly #components: TurnComponents
+export class UplinkPermit implements Disposable {
+  readonly #components: PermitComponents
   readonly #digest: Digest
   readonly #selfId: string
-  #response: TurnResponse = { others: [] }
+  #response: PermitResponse = { others: [] }
   #missingBytes: number | null = UNKNOWN_BYTES
   #progress = 0
   #progressAtMs: number
@@ -94,7 +94,7 @@ export class UplinkTurn implements Disposable {
   #change = new AbortController()
 
   constructor(
-    components: TurnComponents,
+    components: PermitComponents,
     { digest, selfId }: { readonly digest: Digest; readonly selfId: string },
   ) {
     this.#components = components
@@ -110,12 +110,12 @@ export class UplinkTurn implements Disposable {
     return this.#response.holder === this.#selfId || this.#hasWaitedTooLong()
   }
 
-  /** Whether this node is waiting for the turn, or for another node that has it. */
+  /** Whether this node is waiting for the permit, or for another node that has it. */
   get isWaiting(): boolean {
     return !this.isMine && (this.#missingBytes !== null || this.holder !== undefined)
   }
 
-  /** The other node that has the turn, if any. */
+  /** The other node that has the permit, if any. */
   get holder(): string | undefined {
     const { holder } = this.#response
     return holder === this.#selfId ? undefined : holder
@@ -134,22 +134,22 @@ export class UplinkTurn implements Disposable {
     this.#change.abort()
   }
 
-  /** Must be called whenever data arrives, or else the turn passes to another node. */
+  /** Must be called whenever data arrives, or else the permit passes to another node. */
   onProgress(): void {
     this.#progress++
     if (!this.#hasWaitedTooLong()) this.#progressAtMs = this.#components.clock.monotonicMs()
   }
 
-  /** Keeps the turn without `onProgress`, during work such as unpacking that ends by itself. */
+  /** Keeps the permit without `onProgress`, during work such as unpacking that ends by itself. */
   setKept(isKept: boolean): void {
     this.#isKept = isKept
   }
 
-  /** Waits for the turn, or until `isDone` returns true. @throws ABORTED */
+  /** Waits for the permit, or until `isDone` returns true. @throws ABORTED */
   async wait(signal: AbortSignal, isDone?: () => Promise<boolean>): Promise<void> {
     for (let round = 0; ; round++) {
       const { isMine } = this
-      // The previous holder may have finished just before the turn passed to this node.
+      // The previous holder may have finished just before the permit passed to this node.
       if ((await isDone?.()) === true || isMine) return
       try {
         await delay(this.#components.clock, backoffMs(round, { minMs: 10, maxMs: 200 }), signal)
@@ -165,7 +165,7 @@ export class UplinkTurn implements Disposable {
   }
 
   #hasWaitedTooLong(): boolean {
-    return this.#components.clock.monotonicMs() - this.#progressAtMs > TURN_WAIT_MAX_MS
+    return this.#components.clock.monotonicMs() - this.#progressAtMs > PERMIT_WAIT_MAX_MS
   }
 
   async #repeatClaim(): Promise<void> {

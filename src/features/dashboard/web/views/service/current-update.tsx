@@ -4,7 +4,7 @@ import type { ServiceSummary, TaskSummary } from '../../../../../api/changes/cha
 import { pluralise } from '../../../../../base/wording.ts'
 import { Ago } from '../../components/ago.tsx'
 import { Card, Progress } from '../../components/layout.tsx'
-import { rolloutProgress } from './slots.ts'
+import { updateProgress } from './slots.ts'
 
 export const UPDATE_TITLES: Readonly<Record<string, string>> = {
   updating: 'Update in progress',
@@ -15,15 +15,15 @@ export const UPDATE_TITLES: Readonly<Record<string, string>> = {
   rollback_completed: 'Rollback completed',
 }
 
-interface RolloutProps {
+interface CurrentUpdateProps {
   readonly service: ServiceSummary
   readonly tasks: readonly TaskSummary[]
 }
 
-export function Rollout({ service, tasks }: RolloutProps): JSX.Element | null {
+export function CurrentUpdate({ service, tasks }: CurrentUpdateProps): JSX.Element | null {
   const { Update: update } = service
   if (update === undefined || update.State.endsWith('completed')) return null
-  const { updated, outdated, total } = rolloutProgress(service, tasks)
+  const { updated, outdated, total } = updateProgress(service, tasks)
   const title = update.Canary ? 'Canary update' : (UPDATE_TITLES[update.State] ?? update.State)
   const started = (
     <span>
