@@ -182,3 +182,27 @@ test('service create prints each progress line once until the service converges'
   t.true(lines.includes('overall progress: 2 out of 2 tasks'))
   t.is(lines.at(-1), 'verify: Service w converged')
 })
+
+test('explain, service ps and status print the reason of the rule that makes a task wait', async (t) => {
+  const fixture = await manager()
+  t.teardown(() => fixture.close())
+  const { store, proposer } = fixture.swarm
+  await skein(fixture, 'service', 'create', '-d', '--name', 'web', 'web:1')
+  const [{ meta: _meta, ...first }] = store.list('tasks')
+  const create = (id, desiredState, state) => {
+    const object = { ...first, id, desiredState, status: { ...first.status, state } }
+    return { type: 'create', table: 'tasks', object }
+  }
+  await proposer.propose([
+    { type: 'remove', table: 'tasks', id: first.id },
+    create('task1', 'shutdown', 'starting'),
+    create('task2', 'ready', 'ready'),
+  ])
+  const reason = 'waiting for the previous task to stop'
+  t.is((await skein(fixture, 'service', 'ps', 'web')).err, `web.1: ${reason}\n`)
+  t.is((await skein(fixture, 'service', 'ps', '--format', '{{.ID}}', 'web')).err, '')
+  t.true((await skein(fixture, 'explain', 'web')).out.includes(`web.1 on goose: ${reason}\n`))
+  const { Waits } = JSON.parse((await skein(fixture, 'explain', '--format', 'json', 'web')).out)
+  t.like(Waits.at(-1), { Rule: 'start', Reason: reason })
+  t.true((await skein(fixture, 'status')).out.includes(reason))
+})

@@ -1,10 +1,13 @@
 /** The progress of a drain, which `GET /nodes/{id}` reports as `SkeinDrain`. */
 import { hasStopped } from '../../control/model/node-condition.ts'
+import { shouldRun, withoutStandbys } from '../../control/model/task-state.ts'
+import { slotWait } from '../../control/slot/reason.ts'
 import { isMovable } from '../../control/volumes/move-steps.ts'
 import { moveText } from '../../control/volumes/move-text.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { holdsResources } from '../../store/tables/tasks.ts'
+import { slotName } from '../../store/task-names.ts'
 import type { StoreView } from '../../store/view.ts'
 
 interface SlotJson {
@@ -18,6 +21,8 @@ export interface DrainJson {
   readonly Done: boolean
   /** The number of tasks that may still be running. */
   readonly Tasks: number
+  /** Why the leader has not stopped those that it still wants to run. */
+  readonly Waiting: readonly { readonly Name: string; readonly Reason: string }[]
   /** `Stuck` means that the move will not finish unless something changes. */
   readonly Moving: readonly (SlotJson & { readonly Message: string; readonly Stuck: boolean })[]
   /** The data that the drain leaves on the node. */
@@ -25,10 +30,15 @@ export interface DrainJson {
 }
 
 /** Returns undefined unless the node is drained. */
-export function drainJson(store: StoreView, node: Node): DrainJson | undefined {
+export function drainJson(store: StoreView, node: Node, wallMs: number): DrainJson | undefined {
   if (node.spec.Availability !== 'drain') return undefined
   const isDown = node.status.state === 'down'
-  const Tasks = store.find('tasks', 'nodeId', node.id).filter((task) => {
+  const own = store.find('tasks', 'nodeId', node.id)
+  const Waiting = withoutStandbys(own.filter(shouldRun)).flatMap((task) => {
+    const wait = slotWait(store, task, wallMs)
+    return wait === undefined ? [] : { Name: slotName(task), Reason: wait.reason }
+  })
+  const Tasks = own.filter((task) => {
     // An ended task that should still run may be restarted by its node.
     return !hasStopped(store, task) || (!isDown && holdsResources(task) && task.status.container)
   }).length
@@ -52,5 +62,5 @@ export function drainJson(store: StoreView, node: Node): DrainJson | undefined {
       .flatMap(({ volumes }) => volumes)
     return Volumes.length === 0 ? [] : { Name: nameOf(record), Volumes }
   })
-  return { Done: Tasks === 0 && Moving.length === 0, Tasks, Moving, Staying }
+  return { Done: Tasks === 0 && Moving.length === 0, Tasks, Waiting, Moving, Staying }
 }

@@ -61,7 +61,8 @@ export function nodeRoutes(components: Components): readonly Route[] {
     route('GET', '/nodes/{id}', 'read', (request) => {
       const context = requireManager(components)
       const node = findNode(context.store, parameter(request, 'id'))
-      return json({ ...toJson(node, context), SkeinDrain: drainJson(context.store, node) })
+      const SkeinDrain = drainJson(context.store, node, components.clock.wallMs())
+      return json({ ...toJson(node, context), SkeinDrain })
     }),
     route('POST', '/nodes/{id}/update', 'change', (request) => update(components, request)),
     skeinRoute('POST /skein/nodes/{id}/reach', 'change', (request) => reach(components, request)),

@@ -4,6 +4,7 @@
  * The daemon builds the facts from its store, and adds the fields that are marked "daemon only".
  */
 import type { NodeSpec, ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
+import type { DrainJson } from '../nodes/drain-json.ts'
 import type { ServiceJson } from '../services/service-json.ts'
 
 /** The node that answers the request. */
@@ -41,7 +42,7 @@ export interface NodeFacts {
   /** Daemon only. */
   readonly unlockProblem?: string | undefined
   /** Daemon only: what has yet to leave the node, if it is drained. */
-  readonly leaving?: 'volumes' | 'tasks' | undefined
+  readonly drain?: Pick<DrainJson, 'Moving' | 'Waiting'> | undefined
   /** Daemon only. */
   readonly identityProblem?: string | undefined
 }
@@ -77,6 +78,7 @@ export interface TaskFacts {
   readonly DesiredState: string
   readonly JobIteration?: { readonly Index?: number } | undefined
   readonly SkeinVolumeMove?: { readonly Message: string; readonly NodeID: string } | undefined
+  readonly SkeinWait?: { readonly Rule: string; readonly Reason: string } | undefined
   /** The commands that remove the volumes that were set aside. */
   readonly volumeRemovals?: readonly string[] | undefined
   readonly Status: {

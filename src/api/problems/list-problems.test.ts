@@ -750,7 +750,11 @@ test('a drained node is not called empty while its replica waits for a download'
   swarm.behaviours.set(spec.ContainerSpec.Image, 'wait')
   swarm.setAvailability(nodeId, 'drain')
   await swarm.settle()
-  t.is(reason(), 'the node is being drained; keep it up until its tasks have moved')
+  t.is(
+    reason(),
+    'the node is being drained; keep it up until its tasks have stopped ' +
+      '(web.1: fetching its image and preparing, while the previous task still runs)',
+  )
   swarm.behaviours.clear()
   await swarm.settle()
   t.is(reason(), 'the node is drained, so it runs no tasks')

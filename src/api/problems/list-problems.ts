@@ -9,7 +9,7 @@ import { ServiceHealthCache } from './service-health-cache.ts'
 import { localReport, swarmReport, workerReport } from './status-report.ts'
 import type { StatusReport, SwarmFacts } from './status-report.ts'
 import { localFacts, nodeFacts, type ProblemSources } from './store-facts.ts'
-import { leavingNode } from './volume-problems.ts'
+import { drainJson } from '../nodes/drain-json.ts'
 import { loadProblemChecks, runProblemChecks } from './feature-problems.ts'
 import { describeFeatures } from '../feature.ts'
 import type { Unconfirmed } from '../../cluster/interfaces.ts'
@@ -113,7 +113,7 @@ function swarmFacts(
   const { nodeId, controlAvailable } = swarm.status()
   const offsets = controlAvailable ? components.context()?.clocks?.offsets() : undefined
   const nodes = store.list('nodes').map((node) => {
-    const facts = { ...nodeFacts(node, swarm), leaving: leavingNode(store, node) }
+    const facts = { ...nodeFacts(node, swarm), drain: drainJson(store, node, clock.wallMs()) }
     // Without a leader, this node cannot update its record.
     return node.id === nodeId
       ? { ...facts, identityProblem: describeFeatures(components.features).identityProblem }

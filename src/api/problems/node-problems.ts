@@ -164,7 +164,7 @@ export function nodeProblems(node: NodeFacts, context: NodeContext): Problem[] {
 }
 
 function stateProblem(
-  { ID, Description: { Hostname }, Status, Spec, leaving }: NodeFacts,
+  { ID, Description: { Hostname }, Status, Spec, drain }: NodeFacts,
   { hasQuorum, hasNamesake }: NodeContext,
 ): Omit<Problem, 'SubjectID' | 'Subject'> | undefined {
   const name = hasNamesake === true ? ID : Hostname
@@ -184,12 +184,19 @@ function stateProblem(
   }
   if (Spec.Availability === 'active') return undefined
   const Advice = `skein node update --availability active ${name}`
-  const drained = leaving
-    ? `the node is being drained; keep it up until its ${leaving} have moved`
-    : 'the node is drained, so it runs no tasks'
   const Reason =
-    Spec.Availability === 'drain' ? drained : 'the node is paused, so it accepts no new tasks'
+    Spec.Availability === 'drain'
+      ? drainText(drain)
+      : 'the node is paused, so it accepts no new tasks'
   return { Kind: 'node-unavailable', State: Spec.Availability, Reason, Advice, Intended: true }
+}
+
+function drainText(drain: NodeFacts['drain']): string {
+  const text = 'the node is being drained; keep it up until its'
+  if (drain?.Moving[0] !== undefined) return `${text} volumes have moved`
+  const [wait] = drain?.Waiting ?? []
+  if (wait === undefined) return 'the node is drained, so it runs no tasks'
+  return `${text} tasks have stopped (${wait.Name}: ${wait.Reason})`
 }
 
 function remedyFor(message: string): string {

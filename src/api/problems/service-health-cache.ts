@@ -63,10 +63,11 @@ export class ServiceHealthCache {
     const visible = shownTasks(tasks, shown).filter((task) => {
       return !isPending(task) || task.site === undefined || awaited?.includes(task.site) !== false
     })
+    const nowMs = this.#clock.wallMs()
     const health = serviceHealth(serviceFacts(store, service, visible), {
-      tasks: suspectTaskFacts(store, visible, (task) => this.#uptimeMs(task)),
+      tasks: suspectTaskFacts(store, visible, (task) => this.#uptimeMs(task), nowMs),
       isNodeDown: (nodeId) => store.get('nodes', nodeId)?.status.state === 'down',
-      nowMs: this.#clock.wallMs(),
+      nowMs,
     })
     const { Image: image } = service.spec.TaskTemplate.ContainerSpec
     const [holders, formerHolders] = [new Set<string>(), new Set<string>()]

@@ -16,7 +16,7 @@ test('the advice for data that was set aside says how to free its space', async 
   await site.wait(10_000)
   const { store } = site.swarm
   const { problems } = serviceHealth(serviceFacts(store, at(store.list('services'), 0)), {
-    tasks: suspectTaskFacts(store, store.list('tasks'), () => undefined),
+    tasks: suspectTaskFacts(store, store.list('tasks'), () => undefined, 0),
     isNodeDown: () => false,
     nowMs: 0,
   })
@@ -36,7 +36,7 @@ test('a starting service has the same problem with and without a history of task
   const problemsOf = (tasks: readonly Task[]): readonly Problem[] =>
     serviceHealth(
       { ...service, ServiceStatus: { RunningTasks: 1, DesiredTasks: 3 } },
-      { tasks: suspectTaskFacts(store, tasks, () => 0), isNodeDown: () => false, nowMs: 1e13 },
+      { tasks: suspectTaskFacts(store, tasks, () => 0, 0), isNodeDown: () => false, nowMs: 1e13 },
     ).problems
   const starting = [task(1, 'running'), task(2, 'assigned'), task(3, 'pending')]
   t.like(problemsOf(starting), [{ Kind: 'replicas-missing', Starting: true }])

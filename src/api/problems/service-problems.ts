@@ -178,7 +178,7 @@ function taskProblem(service: ServiceFacts, slots: Slots): Finding | undefined {
   if (missingCount <= 0)
     return explainTask(service, slots, suspects) ?? failingSuccessor(service, slots)
   const cause = explainTask(service, slots, [...stopped, ...suspects])
-  const { Reason = stopped[0]?.Status.Message ?? '', Advice = listTasks(service) } = cause ?? {}
+  const { Reason = waitReason(slots, stopped), Advice = listTasks(service) } = cause ?? {}
   const isStarting = cause === undefined && stopped.length > 0 && !stopped.some(hasEnded)
   const missingSince = stopped.map((task) => (hasEnded(task) ? changedAt(task) : task.CreatedAt))
   return {
@@ -191,26 +191,31 @@ function taskProblem(service: ServiceFacts, slots: Slots): Finding | undefined {
   }
 }
 
+/** Returns the reason of the leader's rules, or else what the first task's node last reported. */
+function waitReason({ current }: Slots, stopped: readonly TaskFacts[]): string {
+  const wait = current.find((task) => task.SkeinWait)?.SkeinWait
+  return wait?.Reason ?? stopped[0]?.Status.Message ?? ''
+}
+
 /** An old task runs until its successor is prepared, so the count does not show that this fails. */
 function failingSuccessor(service: ServiceFacts, slots: Slots): Finding | undefined {
-  const successors = slots.tasks.filter(
-    ({ DesiredState, Status }) => DesiredState === 'ready' && Status.State !== 'ready',
-  )
-  // The problem lasts during a retry, but the failures of an earlier update do not count.
-  const retried = successors.flatMap((task) => {
-    const last = previousTask(task, slots.historyOf(task))
-    return last !== undefined && hasFailed(last) && last.specVersion === task.specVersion
-      ? last
-      : []
-  })
-  const failed = successors.find((task) => hasFailed(task) || taskError(task) !== '') ?? retried[0]
-  if (failed === undefined) return undefined
-  return {
-    Kind: 'task-problem',
-    Reason: `a new task cannot start: ${taskError(failed) || failed.Status.State}`,
-    Advice: adviceFor(service, failed, slots.historyOf(failed)),
-    ...since(slots.nowMs, [changedAt(failed)]),
+  for (const task of slots.tasks) {
+    if (task.DesiredState !== 'ready' || task.Status.State === 'ready') continue
+    const history = slots.historyOf(task)
+    // The problem lasts during a retry, but the failures of an earlier update do not count.
+    const last = previousTask(task, history)
+    const isRetry = last !== undefined && hasFailed(last) && last.specVersion === task.specVersion
+    const failed = hasFailed(task) || taskError(task) !== '' ? task : isRetry && last
+    if (failed === false) continue
+    const wait = task.SkeinWait === undefined ? '' : ` (${task.SkeinWait.Reason})`
+    return {
+      Kind: 'task-problem',
+      Reason: `a new task cannot start${wait}: ${taskError(failed) || failed.Status.State}`,
+      Advice: adviceFor(service, failed, history),
+      ...since(slots.nowMs, [changedAt(failed)]),
+    }
   }
+  return undefined
 }
 
 function explainTask(

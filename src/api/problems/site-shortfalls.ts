@@ -112,7 +112,11 @@ export class Shortfall {
       .filter(([task]) => !isGlobal(this.#service.spec) || !isNodeDown(task?.nodeId))
     const ServiceStatus = { RunningTasks, DesiredTasks: DesiredTasks - excused.length }
     // A crash loop would have been reported instead, so every running task counts as stable.
-    const state = { tasks: suspectTaskFacts(store, tasks, () => Infinity), isNodeDown, nowMs }
+    const state = {
+      tasks: suspectTaskFacts(store, tasks, () => Infinity, nowMs),
+      isNodeDown,
+      nowMs,
+    }
     return serviceHealth({ ...facts, ServiceStatus }, state)
       .problems.filter(isShortfall)
       .map((problem) => ({ ...problem, State: this.#problem.State }))

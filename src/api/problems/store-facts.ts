@@ -2,6 +2,7 @@
 import { serviceCounts } from '../../control/commands/commands.ts'
 import { isJob, iterationOf } from '../../control/model/service-mode.ts'
 import { siteCensus } from '../../control/state/site-counts.ts'
+import { taskWait } from '../../control/slot/reason.ts'
 import { moveNotice } from '../../control/volumes/volume-notices.ts'
 import { isStillManager, type Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -110,13 +111,18 @@ export function suspectTaskFacts(
   store: StoreView,
   tasks: readonly Task[],
   uptimeMs: (task: Task) => number | undefined,
+  nowMs: number,
 ): TaskFacts[] {
   const suspects = new Set(tasks.filter((task) => isSuspect(store, task)).map(slotOf))
   if (suspects.size === 0) return []
   return tasks
     .filter((task) => suspects.has(slotOf(task)))
     .toSorted((a, b) => a.meta.createdVersion - b.meta.createdVersion || a.attempt - b.attempt)
-    .map((task, position) => taskFacts(store, task, position, uptimeMs(task)))
+    .map((task, position) => {
+      const wait = taskWait(store, task, nowMs)
+      const SkeinWait = wait && { Rule: wait.rule, Reason: wait.reason }
+      return { ...taskFacts(store, task), position, uptimeMs: uptimeMs(task), SkeinWait }
+    })
 }
 
 export function slotOf({ slot, nodeId }: Task): number | string {
@@ -130,7 +136,7 @@ function isSuspect(store: StoreView, task: Task): boolean {
   return !isFine || err !== undefined || moveNotice(store, task) !== undefined
 }
 
-function taskFacts(store: StoreView, task: Task, position: number, uptimeMs?: number): TaskFacts {
+function taskFacts(store: StoreView, task: Task): TaskFacts {
   const { status, jobIteration } = task
   const move = moveNotice(store, task)
   const errors = [status.err, move?.message].filter((text) => text !== undefined)
@@ -152,8 +158,6 @@ function taskFacts(store: StoreView, task: Task, position: number, uptimeMs?: nu
       Err: errors.length === 0 ? undefined : errors.join('; '),
       ContainerStatus: status.container,
     },
-    position,
-    uptimeMs,
     specVersion: task.specVersion,
     site: task.site,
     restarts: task.attempt - (task.interruptions ?? 0),

@@ -1,7 +1,6 @@
 /** Finds a service's missing or conflicting data, and copies and moves that make no progress. */
 import { isGlobal } from '../../control/model/service-mode.ts'
 import { siteOfSlot } from '../../control/model/site-slots.ts'
-import { shouldRun } from '../../control/model/task-state.ts'
 import { persistentMounts } from '../../control/model/task-volumes.ts'
 import {
   divergedTrouble,
@@ -9,7 +8,6 @@ import {
   splitTrouble,
 } from '../../control/volumes/data-conflicts.ts'
 import { globalLosses, globalWaits } from '../../control/volumes/global-volumes.ts'
-import { isMovable } from '../../control/volumes/move-steps.ts'
 import { offSiteTrouble } from '../../control/volumes/off-site-data.ts'
 import { allowsNode } from '../../control/volumes/partners.ts'
 import {
@@ -18,7 +16,6 @@ import {
   moveTrouble,
   type VolumeTrouble,
 } from '../../control/volumes/volume-status.ts'
-import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -83,15 +80,4 @@ function ofTransfer(check: typeof copyTrouble) {
     const site = siteOfSlot(store, service, record.slot)
     return { ...trouble, dependsOn: others.filter((id) => allowsNode(store, service, id, site)) }
   }
-}
-
-/** Returns what has yet to leave a drained node. */
-export function leavingNode(store: StoreView, { id, spec }: Node): 'volumes' | 'tasks' | undefined {
-  if (spec.Availability !== 'drain') return undefined
-  const records = store.find('slotVolumes', 'nodeId', id)
-  if (records.some((record) => isMovable(store, record))) return 'volumes'
-  const tasks = store.find('tasks', 'nodeId', id)
-  return tasks.some((task) => shouldRun(task) && task.status.state === 'running')
-    ? 'tasks'
-    : undefined
 }

@@ -1,11 +1,10 @@
 /** The response of `GET /skein/explain`. It reveals nothing that is sealed in a spec. */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Explanation, Placement, Subject } from '../../control/explain/explain.ts'
-import { slotName } from '../../control/explain/node-load.ts'
 import type { Verdict } from '../../control/explain/verdicts.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { taskName } from '../../store/task-names.ts'
+import { slotName, taskName } from '../../store/task-names.ts'
 import type { AutoscalingJson } from './scaling-json.ts'
 import type { StandbyJson } from '../standbys/standby-json.ts'
 
@@ -36,6 +35,8 @@ export interface WaitJson {
   /** Empty if the reason applies to the whole service. */
   readonly Tasks: readonly TaskReferenceJson[]
   readonly Reason: string
+  /** The leader's rule that gives the reason, if any does. */
+  readonly Rule?: string
   readonly Error?: string
   readonly Advice?: string
 }
@@ -91,10 +92,10 @@ export function explanationJson(
     ...withoutUndefined({ TaskID: task?.id }),
     Summary: summary,
     Running: running.map(reference),
-    Waits: waits.map(({ tasks, reason, error, advice }) => ({
+    Waits: waits.map(({ tasks, reason, rule, error, advice }) => ({
       Tasks: tasks.map(reference),
       Reason: reason,
-      ...withoutUndefined({ Error: error, Advice: advice }),
+      ...withoutUndefined({ Rule: rule, Error: error, Advice: advice }),
     })),
     ...withoutUndefined({ Placement: placement && placementJson(placement) }),
   }

@@ -2,6 +2,7 @@
 import type { Task, TaskState } from '../../store/tables/tasks.ts'
 import { INGRESS_NETWORK, customIngress } from '../../control/allocator/ingress.ts'
 import { driverOf } from '../../control/allocator/networks.ts'
+import type { SlotWait } from '../../control/slot/reason.ts'
 import { moveNotice } from '../../control/volumes/volume-notices.ts'
 import { hasIpv6, isIpv6Network } from '../../store/ipv6.ts'
 import type { Network } from '../../store/tables/networks.ts'
@@ -28,6 +29,8 @@ export interface TaskJson extends ObjectJson, ReturnType<typeof genericJson> {
    * the data.
    */
   readonly SkeinVolumeMove?: { readonly Message: string; readonly NodeID: string }
+  /** Present while one of the leader's rules makes the task wait, or keeps it on a lost node. */
+  readonly SkeinWait?: { readonly Rule: string; readonly Reason: string }
   /** Present while the task's node is fetching its image. */
   readonly SkeinImageFetch?: FetchJson
   /** Set if there is no leader and the task's node is unreachable. `Status` is its last report. */
@@ -46,11 +49,12 @@ interface TaskView {
   readonly isUnknown?: boolean
   /** Whether to repeat those two in `Err`, for a client that can show them nowhere else. */
   readonly isNotice?: boolean
+  readonly wait?: SlotWait | undefined
 }
 
 /** Builds one entry of `GET /tasks`. */
 export function taskJson(task: Task, store: StoreView, view: TaskView = {}): TaskJson {
-  const { fetch, isUnknown, slot = task.slot } = view
+  const { fetch, isUnknown, wait, slot = task.slot } = view
   const networks = taskNetworks(task, store)
   const move = moveNotice(store, task)
   return {
@@ -65,6 +69,7 @@ export function taskJson(task: Task, store: StoreView, view: TaskView = {}): Tas
     ...(task.nodeId === '' ? {} : { NodeID: task.nodeId }),
     Status: statusJson(task, store, [notice(view), task.status.err, move?.message]),
     ...(isUnknown && { SkeinUnknown: true }),
+    ...(wait && { SkeinWait: { Rule: wait.rule, Reason: wait.reason } }),
     ...(fetch && { SkeinImageFetch: fetch }),
     ...(move === undefined
       ? {}

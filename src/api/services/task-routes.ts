@@ -5,7 +5,8 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { taskFetches } from './task-fetches.ts'
-import { reportedDesiredState, taskJson } from './task-json.ts'
+import { taskWait } from '../../control/slot/reason.ts'
+import { reportedDesiredState, taskJson, type TaskJson } from './task-json.ts'
 import { withDockerSlot, taskName } from '../../store/task-names.ts'
 import { Filters } from '../../http/filters.ts'
 import { findNode, findService, findTask } from '../lookup.ts'
@@ -35,16 +36,10 @@ export function taskRoutes(components: ApiComponents): readonly Route[] {
   return [
     route('GET', '/tasks', 'read', (request) => list(components, request)),
     route('GET', '/tasks/{id}', 'read', async (request) => {
-      const context = requireManager(components)
-      const task = findTask(
-        context.store,
-        parameter(request, 'id'),
-        await currentTaskFilter(components),
-      )
-      const fetches = await taskFetches(components, context, [task])
-      const { slot } = numberedFor(request, task)
-      const isUnknown = isTaskUnknown(components.swarm, task)
-      return json(taskJson(task, context.store, { fetch: fetches.get(task.id), isUnknown, slot }))
+      const { store } = requireManager(components)
+      const task = findTask(store, parameter(request, 'id'), await currentTaskFilter(components))
+      const toJson = await taskFormatter(components, request, [task])
+      return json(toJson(task))
     }),
   ]
 }
@@ -68,15 +63,29 @@ async function list(components: ApiComponents, request: ApiRequest): Promise<Rep
     matches(store, task, filters)
   const shown = await currentTaskFilter(components)
   const tasks = shownTasks(candidateTasks(store, { services, nodes }), shown).filter(isSelected)
-  const fetches = await taskFetches(components, { store, nodeId }, tasks)
   // The docker CLI has no column for progress except ERROR. Other clients would take it for a
   // failure there.
   const isNotice = request.userAgent.startsWith('Docker-Client/')
-  return await jsonList(tasks, (task) => {
-    const { slot } = numberedFor(request, task)
-    const isUnknown = isTaskUnknown(components.swarm, task)
-    return taskJson(task, store, { fetch: fetches.get(task.id), isUnknown, isNotice, slot })
-  })
+  return await jsonList(tasks, await taskFormatter(components, request, tasks, isNotice))
+}
+
+async function taskFormatter(
+  components: ApiComponents,
+  request: ApiRequest,
+  tasks: readonly Task[],
+  isNotice = false,
+): Promise<(task: Task) => TaskJson> {
+  const context = requireManager(components)
+  const fetches = await taskFetches(components, context, tasks)
+  const wallMs = components.clock.wallMs()
+  return (task) =>
+    taskJson(task, context.store, {
+      slot: numberedFor(request, task).slot,
+      fetch: fetches.get(task.id),
+      isUnknown: isTaskUnknown(components.swarm, task),
+      isNotice,
+      wait: taskWait(context.store, task, wallMs),
+    })
 }
 
 /** Returns the task with the slot number that the client expects. */

@@ -13,7 +13,7 @@ import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { volume, withImage, withMounts } from '../testing/specs.ts'
 import { changedLoad, changedSpec, isNodeChange, isServiceChange, type Change } from './changes.ts'
 import { explain, type Explanation } from './explain.ts'
-import { slotName } from './node-load.ts'
+import { slotName } from '../../store/task-names.ts'
 
 const MIB = 1024 ** 2
 const PINNED = { 'skein.volumes': 'pin' }
@@ -357,7 +357,7 @@ test('a node that is down is named, and bringing it back is suggested', async (t
   const explanation = await explainNow(swarm, id)
   t.deepEqual(waits(explanation), [
     'web.1 no suitable node',
-    'web.1 the node is down or has been removed; the task was last seen running',
+    'web.1 its node is down, and keeps the task until a successor runs',
   ])
   t.regex(rejections(explanation)['pi-1']?.join() ?? '', /^the node is down/)
   t.true(advice(explanation).includes('1: bring pi-1 back online'))

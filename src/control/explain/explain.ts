@@ -32,7 +32,7 @@ import { readLoads, withoutTasks, type NodeLoad } from './node-load.ts'
 import { suggest } from './suggestions.ts'
 import { countPlaced, type Situation } from './trial.ts'
 import { judgeNodes, type Verdict } from './verdicts.ts'
-import { addressWait, allocationWait, serviceWaits, taskWait, type Wait } from './waits.ts'
+import { addressWait, allocationWait, assignedWait, serviceWaits, type Wait } from './waits.ts'
 
 type Note = Wait & { readonly tasks: readonly Task[] }
 
@@ -101,7 +101,7 @@ export async function explain(
     ...volumeNotes(plan, service, tasks),
     ...(blocked.length < pending.length ? pendingWaits(situation, demands) : []),
     ...tasks.flatMap((task) => {
-      const wait = isUnassigned(task) ? undefined : taskWait(plan, service, task)
+      const wait = isUnassigned(task) ? undefined : assignedWait(plan, service, task)
       return wait === undefined ? [] : { ...wait, tasks: [task] }
     }),
   ])

@@ -55,8 +55,3 @@ export function withoutTasks(load: NodeLoad, isLeftOut: (task: Task) => boolean)
 export function withNode({ tasks, usage }: NodeLoad, node: Node): NodeLoad {
   return { node, tasks, usage: new NodeUsage(node, usage) }
 }
-
-/** Returns the name that `service ps` shows: `web.3`, or `web.<node ID>` in a global service. */
-export function slotName({ serviceName, slot, nodeId }: Task): string {
-  return `${serviceName}.${slot === 0 ? nodeId : slot}`
-}

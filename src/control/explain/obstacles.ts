@@ -20,7 +20,8 @@ import {
 import { rejectingFilters, type TaskRequirements } from '../scheduler/filters.ts'
 import { hostPortKeys } from '../plan/node-usage.ts'
 import { portText, type Change } from './changes.ts'
-import { slotName, type NodeLoad } from './node-load.ts'
+import type { NodeLoad } from './node-load.ts'
+import { slotName } from '../../store/task-names.ts'
 import { reservationsOf, totalHeld, type Resource } from './resources.ts'
 import { remapObstacle } from '../scheduler/remap-filter.ts'
 

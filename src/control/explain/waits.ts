@@ -7,7 +7,7 @@ import { NO_INGRESS_TEXT } from '../allocator/ingress.ts'
 import { resolveAttachments } from '../allocator/networks.ts'
 import { allocatePorts } from '../allocator/published-ports.ts'
 import { hasStopped } from '../model/node-condition.ts'
-import { slotKeyOf } from '../model/slot-index.ts'
+import { taskWait } from '../slot/reason.ts'
 import { isDirty } from '../state/outdated-tasks.ts'
 import { isJob, jobSize, replicasOf, serviceMode } from '../model/service-mode.ts'
 import type { Plan } from '../plan/plan.ts'
@@ -15,7 +15,6 @@ import { byAge, shouldRun } from '../model/task-state.ts'
 import { holdAdvice, holdReason } from '../volumes/restored-volumes.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import { isBetweenRuns } from '../../store/tables/schedule-status.ts'
-import { awaitsHandover, isTakingOver } from '../../store/specs/task-handover.ts'
 import { outstandingNodes, outstandingText } from '../state/late-slots.ts'
 import { isWaitingStandby } from '../../store/specs/standby.ts'
 import { censusNote, siteCensus, totalCount, type SiteCensus } from '../state/site-counts.ts'
@@ -25,6 +24,8 @@ import { dependencyWaits } from '../state/site-dependencies.ts'
 
 export interface Wait {
   readonly reason: string
+  /** The rule that gives the reason (`slot/rules.ts`), if the wait is the leader's decision. */
+  readonly rule?: string | undefined
   /** A task's own error. It is kept apart, because parts of it are hidden from read-only users. */
   readonly error?: string | undefined
   readonly advice?: string | undefined
@@ -144,27 +145,27 @@ function forceUpdate({ spec, scheduleStatus }: Service): string {
   return `to run it again: skein service update --force ${shellWord(spec.Name)}`
 }
 
-/** Explains why a task that has a node is not running. Returns undefined if it is, or is done. */
-export function taskWait(plan: Plan, service: Service, task: Task): Wait | undefined {
-  const { state } = task.status
+/**
+ * Explains why a task that has a node is not running, or is about to leave. The leader's rules have
+ * the reason, unless the task is up to its node. Returns undefined if it is running, or is done.
+ */
+export function assignedWait(plan: Plan, service: Service, task: Task): Wait | undefined {
+  const { state, err: error, message } = task.status
+  if (message === 'held' && shouldRun(task) && !hasStopped(plan, task))
+    return { reason: error ?? 'held' }
+  const { rule, reason } = taskWait(plan.store, task, Date.parse(plan.context.at)) ?? {}
+  const advice = rule === 'restart' ? logsAdvice(service) : undefined
+  if (reason !== undefined) return { rule, reason, error, advice }
   if (isTerminal(state)) return endedWait(service, task)
-  if (hasStopped(plan, task)) {
+  if (hasStopped(plan, task))
     return { reason: `the node is down or has been removed; the task was last seen ${state}` }
-  }
   if (!shouldRun(task)) return { reason: 'stopping' }
-  if (task.status.message === 'held') return { reason: task.status.err ?? 'held' }
-  if (isWaitingStandby(task)) return { reason: 'standing by', error: task.status.err }
+  if (isWaitingStandby(task)) return { reason: 'standing by', error }
   return state === 'running' ? undefined : startWait(plan, service, task)
 }
 
 function startWait(plan: Plan, service: Service, task: Task): Wait {
   const { state, err: error, health } = task.status
-  if (awaitsHandover(task))
-    return { reason: 'fetching its image and preparing, while the previous task still runs', error }
-  const isNext = task.desiredState === 'ready' || (isTakingOver(task) && state === 'ready')
-  if (isNext && hasLivePredecessor(plan, task)) {
-    return { reason: 'waiting for the previous task to stop' }
-  }
   if (health === 'starting') return { reason: 'waiting for its health check to pass', error }
   // A node says in the task's status if it is waiting for something, such as a lease.
   if (error?.startsWith('waiting for ') === true) return { reason: error }
@@ -177,12 +178,7 @@ function startWait(plan: Plan, service: Service, task: Task): Wait {
 function endedWait(service: Service, task: Task): Wait | undefined {
   const { state, err: error } = task.status
   if (state === 'complete' && isJob(service.spec)) return undefined
-  if (awaitsHandover(task))
-    return { reason: 'could not be prepared, and is retried while the previous task runs', error }
   const ended = `ended in the state ${state}`
-  if (shouldRun(task) && shouldRestart(task)) {
-    return { reason: `${ended}, and will be restarted`, error, advice: logsAdvice(service) }
-  }
   if (state === 'shutdown' || shouldRestart(task)) return { reason: ended, error }
   const reason = `${ended}, and the restart policy allows no further attempt`
   return { reason, error, advice: forceUpdate(service) }
@@ -190,9 +186,4 @@ function endedWait(service: Service, task: Task): Wait | undefined {
 
 function logsAdvice({ spec }: Service): string {
   return `see its output: skein logs ${shellWord(spec.Name)}`
-}
-
-function hasLivePredecessor(plan: Plan, task: Task): boolean {
-  const { tasks = [] } = plan.slots.get(task.serviceId, slotKeyOf(task)) ?? {}
-  return tasks.some((other) => byAge(other, task) < 0 && !hasStopped(plan, other))
 }

@@ -44,12 +44,14 @@ export class Indexes {
   readonly activeNodes = new Set<string>()
   readonly #store: StoreView
 
-  constructor(store: StoreView) {
+  /** Given `tasks`, it indexes nothing else, which is enough to decide their slot. */
+  constructor(store: StoreView, tasks?: readonly Task[]) {
     this.#store = store
     // The table's name determines the type of its objects.
     const creations = (table: TableName): Change[] =>
       store.list(table).map((after) => ({ table, id: after.id, after }) as Change)
-    this.apply(tableNames(TABLES).flatMap(creations))
+    if (tasks === undefined) this.apply(tableNames(TABLES).flatMap(creations))
+    else for (const task of tasks) this.#onTask(undefined, task)
   }
 
   /** Call with the changes of each commit, once the store has them. */

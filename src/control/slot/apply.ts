@@ -52,7 +52,8 @@ export function applyToSlot(
   key: SlotKey,
   decision: Decision | undefined,
 ): boolean {
-  if (decision?.wakeAtMs !== undefined) plan.requeueAt(service.id, decision.wakeAtMs, key)
+  const { wakeAtMs = Infinity } = decision ?? {}
+  if (wakeAtMs < Infinity) plan.requeueAt(service.id, wakeAtMs, key)
   return decision !== undefined && apply(plan, decision)
 }
 

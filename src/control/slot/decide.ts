@@ -9,20 +9,20 @@ export function decide(slot: SlotFacts): Decision | undefined {
 }
 
 /**
- * Returns the step of the first rule that applies. A rule that only waits for a time does not keep
- * the later rules from acting.
+ * Returns the step of the first rule that applies. A rule that only waits does not keep the later
+ * rules from acting. If none acts, the result has the first reason and the earliest time.
  */
 export function firstStep<Facts>(rules: Rules<Facts>, facts: Facts): Decision | undefined {
-  let wait: Decision | undefined
+  let first: Decision | undefined
   for (const rule in rules) {
     const step = rules[rule]?.(facts)
     if (step === undefined) continue
     if (hasChanges(step)) return { ...step, rule }
-    if (wait === undefined || (step.wakeAtMs ?? Infinity) < (wait.wakeAtMs ?? Infinity))
-      wait = { ...step, rule }
+    const wakeAtMs = Math.min(first?.wakeAtMs ?? Infinity, step.wakeAtMs ?? Infinity)
+    first = { ...(first?.wait ? first : { wait: step.wait, rule }), wakeAtMs }
     if (step.holds || step.wakeAtMs === undefined) break
   }
-  return wait
+  return first
 }
 
 function decideChosen<T extends Choice['type']>(

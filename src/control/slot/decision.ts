@@ -30,6 +30,12 @@ export interface NewTask extends TaskSeed {
   readonly alsoIn?: readonly number[]
 }
 
+/** Why a rule leaves a task as it is, in the words that users see. */
+export interface Wait {
+  readonly task: Task
+  readonly reason: string
+}
+
 /**
  * The changes that a rule asks for. They are written in one transaction. Only a step that does
  * nothing but stop or remove tasks may be split, in the order of its lists.
@@ -46,7 +52,11 @@ export interface Step {
   readonly records?: readonly SlotVolumes[]
   /** Whether the transaction must fail if a node first reports on a task that it stops. */
   readonly isGuarded?: true
-  /** The monotonic time at which the slot must be decided again, even if nothing changes. */
+  readonly wait?: Wait | undefined
+  /**
+   * The monotonic time at which the slot must be decided again, even if nothing changes. It is
+   * infinity if only a change can end the wait.
+   */
   readonly wakeAtMs?: number | undefined
   /** Whether the later rules must wait until then too. */
   readonly holds?: true

@@ -3,7 +3,8 @@
  * (`facts.ts`). It returns undefined if it does not apply, and otherwise a step (`decision.ts`).
  *
  * The first rule that changes something or holds the slot wins, and the slot is then decided again.
- * A rule that waits for a time lets the later rules act first, unless it uses `holdUntil`.
+ * A rule that waits lets the later rules act first, unless it uses `holdUntil`. The first reason
+ * for a wait is the one that users see (`reason.ts`).
  *
  * A task is *lost* if its node is drained, down or removed. It then has the role `moving` while its
  * volumes are first copied, `draining` while its successor is prepared, `unreachable` if it may
@@ -243,7 +244,8 @@ export const RULES: Rules<SlotFacts> = {
    */
   'leave-node'(slot) {
     if (slot.ownNode?.isEligible !== false) return undefined
-    return { stop: slot.live.filter((task) => !slot.maySurviveOutage(task)) }
+    const step = stop(slot.live.filter((task) => !slot.maySurviveOutage(task)))
+    return step ?? hold(slot.live.at(-1), 'its node is down, and keeps the task if it returns')
   },
 
   /** An eligible node that is ready and not paused gets a task of a global service or job. */
@@ -272,7 +274,12 @@ export const RULES: Rules<SlotFacts> = {
   /**
    * The slot is left to its pair while the standby may take over from a lost or drained primary.
    */
-  'await-pair': (slot) => (slot.isHeldByPair ? HOLD : undefined),
+  'await-pair'(slot) {
+    if (!slot.isHeldByPair) return undefined
+    const placed = slot.live.filter((task) => !isUnassigned(task))
+    const primary = placed.every((task) => slot.isLost(task)) ? placed.at(-1) : undefined
+    return hold(primary, 'waiting for the standby to take over, or for the pair to end')
+  },
 
   /**
    * A successor that is still being prepared is dropped if its node is lost, its spec is outdated,
@@ -297,10 +304,19 @@ export const RULES: Rules<SlotFacts> = {
   'hand-over'(slot) {
     const preparation = findPreparation(slot)
     if (preparation === undefined) return undefined
-    if (preparation.old === undefined) return handOver(slot, preparation)
+    const { old, successor, cause } = preparation
+    if (old === undefined) return handOver(slot, preparation)
+    if (hasEnded(successor)) return undefined
     const readyAtMs = whenReady(slot, preparation)
-    if (readyAtMs === Infinity || isPartOfUpdate(slot, preparation)) return undefined
-    return waitUntil(slot, readyAtMs) ?? handOver(slot, preparation)
+    if (readyAtMs > slot.nowMs) {
+      if (cause === 'rebalance') return undefined
+      const work = isUnassigned(successor)
+        ? 'waiting for a node'
+        : 'fetching its image and preparing'
+      return wait(successor, `${work}, while the previous task still runs`, readyAtMs)
+    }
+    if (!isPartOfUpdate(slot, preparation)) return handOver(slot, preparation)
+    return wait(successor, 'prepared, and waiting for the update to reach it')
   },
 
   /**
@@ -310,12 +326,18 @@ export const RULES: Rules<SlotFacts> = {
   'retry-successor'(slot) {
     const { cause, successor, old } = findPreparation(slot) ?? {}
     if (successor === undefined || old === undefined || !hasEnded(successor)) return undefined
-    const retry = cause === 'drain' ? { stop: [successor] } : prepareUpdate(slot, old)
-    return waitUntil(slot, slot.endedAtMs(successor) + RETRY_DELAY_MS) ?? retry
+    const dueMs = slot.endedAtMs(successor) + RETRY_DELAY_MS
+    const reason = 'could not be prepared, and is retried while the previous task runs'
+    if (dueMs > slot.nowMs) return wait(successor, reason, dueMs)
+    return cause === 'drain' ? { stop: [successor] } : prepareUpdate(slot, old)
   },
 
   /** The two tasks of a rebalancing are not duplicates, and are left alone until the handover. */
-  'await-rebalance': (slot) => (findPreparation(slot)?.cause === 'rebalance' ? HOLD : undefined),
+  'await-rebalance'(slot) {
+    const { cause, successor } = findPreparation(slot) ?? {}
+    const reason = 'preparing for a rebalancing, while the previous task still runs'
+    return cause === 'rebalance' ? hold(successor, reason) : undefined
+  },
 
   /**
    * A replica that fails within the monitoring period after a rebalancing returns to its old node,
@@ -353,9 +375,11 @@ export const RULES: Rules<SlotFacts> = {
    * Its successor is pending until they have moved.
    */
   'replace-with-data'(slot) {
-    const old = slot.newest('moving')
-    if (old === undefined || slot.live.some(({ nodeId }) => nodeId !== old.nodeId)) return undefined
-    return replaceElsewhere(slot, old, 'start-first')
+    const old = slot.withRole('moving').at(-1)
+    if (old === undefined) return undefined
+    if (old === slot.live.at(-1) && slot.live.every(({ nodeId }) => nodeId === old.nodeId))
+      return replaceElsewhere(slot, old, 'start-first')
+    return wait(old, 'runs on until the first copy of its volumes has finished')
   },
 
   /**
@@ -381,8 +405,10 @@ export const RULES: Rules<SlotFacts> = {
       return isSingle(task) ? slot.leaseEndMs(task) : Infinity
     }
     const [first] = replaced.toSorted((a, b) => dueMs(a) - dueMs(b))
-    if (first === undefined || dueMs(first) === Infinity) return undefined
-    return waitUntil(slot, dueMs(first)) ?? { stop: [first] }
+    if (first === undefined) return undefined
+    if (dueMs(first) <= slot.nowMs) return { stop: [first] }
+    const end = isSingle(first) ? 'its lease runs out' : 'a successor runs'
+    return wait(first, `its node is down, and keeps the task until ${end}`, dueMs(first))
   },
 
   /**
@@ -408,7 +434,8 @@ export const RULES: Rules<SlotFacts> = {
     const dueMs = (task: Task): number => slot.restartAtMs(task)
     const [old] = slot.withRole('ended').toSorted((a, b) => dueMs(a) - dueMs(b))
     if (old === undefined) return undefined
-    if (dueMs(old) > slot.nowMs) return waitFor(dueMs(old))
+    const reason = `ended in the state ${old.status.state}, and will be restarted`
+    if (dueMs(old) > slot.nowMs) return wait(old, reason, dueMs(old))
     if (old !== slot.newest('ended')) return { stop: [old] }
     if (isRejected(old))
       return replaceElsewhere(slot, old, 'at-once', Number(!isUnenforceable(old)))
@@ -423,20 +450,26 @@ export const RULES: Rules<SlotFacts> = {
     const old = slot.newest('active')
     const missing = old?.spec.ContainerSpec.Mounts && slot.data.missingFor(old)
     if (old === undefined || missing === undefined || slot.hasReadyStandby) return undefined
-    if (missing.type === 'wait') return waitFor(missing.untilMs)
+    if (missing.type === 'wait')
+      return wait(old, 'waiting for its data, or for a usable copy elsewhere', missing.untilMs)
     const step = replaceElsewhere(slot, old, 'at-once')
     return step && { ...step, records: missing.records }
   },
 
   /**
    * After `stop-first`, a successor starts when the older tasks have stopped, or after a minute.
+   * After a handover, its node does that waiting.
    */
   start(slot) {
-    const task = slot.withRole('active').find(({ desiredState }) => desiredState === 'ready')
+    const active = slot.withRole('active')
+    const unstarted = active.find(({ desiredState }) => desiredState === 'ready')
+    const task = unstarted ?? active.find(isTakingOverNow)
     if (task === undefined) return undefined
     const older = slot.tasks.slice(0, slot.tasks.indexOf(task))
-    const isClear = older.every((other) => slot.hasStopped(other))
-    return (isClear ? undefined : waitUntil(slot, slot.startByMs(task))) ?? { start: task }
+    const startByMs = unstarted ? slot.startByMs(task) : Infinity
+    if (startByMs > slot.nowMs && !older.every((other) => slot.hasStopped(other)))
+      return wait(task, 'waiting for the previous task to stop', startByMs)
+    return unstarted && { start: task }
   },
 
   /**
@@ -447,7 +480,8 @@ export const RULES: Rules<SlotFacts> = {
     const old = slot.newest('active')
     const dueMs = old?.desiredState === 'running' ? slot.deviceDueMs(old) : undefined
     if (old === undefined || dueMs === undefined || slot.hasReadyStandby) return undefined
-    return waitUntil(slot, dueMs) ?? replaceElsewhere(slot, old, 'at-once')
+    if (dueMs <= slot.nowMs) return replaceElsewhere(slot, old, 'at-once')
+    return wait(old, 'waiting for a device, here or on another node', dueMs)
   },
 
   /**
@@ -459,8 +493,7 @@ export const RULES: Rules<SlotFacts> = {
     const { outdated = [], upToDate = [] } = slot.update ?? {}
     if (upToDate.some((task) => task.status.state === 'running' || task.desiredState === 'ready'))
       return stop(outdated)
-    const isWaiting = (task: Task): boolean =>
-      isTakingOver(task) && task.status.state === 'ready' && !slot.isOutdated(task)
+    const isWaiting = (task: Task): boolean => isTakingOverNow(task) && !slot.isOutdated(task)
     const present = slot.live.filter((task) => !slot.isLost(task))
     if (present.some(isWaiting)) return stop(present.filter((task) => slot.isOutdated(task)))
     const holdsVolume = (old: Task): boolean =>
@@ -543,8 +576,8 @@ export const STANDBY_RULES: Rules<PairFacts> = {
    */
   'retire-unreachable'(facts) {
     if (facts.isStandbyUp) return undefined
-    const wait = holdUntil(facts, facts.giveUpAtMs) ?? holdUntil(facts, facts.retireAtMs)
-    return wait ?? (facts.hasOtherNode ? dissolve(facts) : HOLD)
+    const delay = holdUntil(facts, facts.giveUpAtMs) ?? holdUntil(facts, facts.retireAtMs)
+    return delay ?? (facts.hasOtherNode ? dissolve(facts) : HOLD)
   },
 
   /**
@@ -553,9 +586,9 @@ export const STANDBY_RULES: Rules<PairFacts> = {
    */
   'restart-standby'(facts) {
     if (!hasEnded(facts.standby)) return undefined
-    const wait = holdUntil(facts, facts.restartAtMs)
-    const mayMove = !wait && facts.hasFailedRepeatedly && facts.retireAtMs <= facts.nowMs
-    return wait ?? (mayMove && facts.hasOtherNode ? dissolve(facts) : replaceStandby(facts))
+    const delay = holdUntil(facts, facts.restartAtMs)
+    const mayLeave = !delay && facts.hasFailedRepeatedly && facts.retireAtMs <= facts.nowMs
+    return delay ?? (mayLeave && facts.hasOtherNode ? dissolve(facts) : replaceStandby(facts))
   },
 
   /** The standby keeps the old spec until the new primary has passed its monitoring period. */
@@ -655,6 +688,10 @@ function hasEnded({ status }: Task): boolean {
   return isTerminal(status.state)
 }
 
+function isTakingOverNow(task: Task): boolean {
+  return isTakingOver(task) && task.status.state === 'ready'
+}
+
 function stop(tasks: readonly Task[]): Step | undefined {
   return tasks.length > 0 ? { stop: tasks } : undefined
 }
@@ -667,13 +704,16 @@ function waitFor(wakeAtMs: number | undefined): Step | undefined {
   return wakeAtMs === undefined ? undefined : { wakeAtMs }
 }
 
-/** Returns undefined once the time has come. */
-function waitUntil({ nowMs }: Pick<SlotFacts, 'nowMs'>, atMs: number): Step | undefined {
-  return atMs > nowMs ? { wakeAtMs: atMs } : undefined
+/** Lets the later rules act. */
+function wait(task: Task, reason: string, wakeAtMs = Infinity): Step {
+  return { wait: { task, reason }, wakeAtMs }
 }
 
-/** Like `waitUntil`, but the later rules wait too. */
-function holdUntil(facts: Pick<SlotFacts, 'nowMs'>, atMs: number): Step | undefined {
-  const wait = atMs === Infinity ? HOLD : waitUntil(facts, atMs)
-  return wait && { ...wait, holds: true }
+function hold(task: Task | undefined, reason: string): Step {
+  return task === undefined ? HOLD : { wait: { task, reason } }
+}
+
+/** Makes the later rules wait too. Returns undefined once the time has come. */
+function holdUntil({ nowMs }: PairFacts, wakeAtMs: number): Step | undefined {
+  return wakeAtMs > nowMs ? { wakeAtMs, holds: true } : undefined
 }

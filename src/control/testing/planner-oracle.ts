@@ -3,6 +3,7 @@
  * - The indexes equal what a scan of the store yields.
  * - No node is overcommitted, and no address on a network is assigned twice.
  * - When the planner is idle, a planner that examines everything finds nothing to do either.
+ * - Whenever the idle leader keeps a task waiting, or on a lost node, users are given a reason.
  * - The placement rules that the scheduler skips for a task would have had no effect.
  */
 import { deepStrictEqual, ok } from 'node:assert'
@@ -22,6 +23,8 @@ import { findAbsence, isUnneededSuccessor } from '../volumes/returning-nodes.ts'
 import { hostPortKeys, sharesResources } from '../plan/node-usage.ts'
 import { isIndependent } from '../scheduler/placement.ts'
 import { CONTACT_RETRY_MS } from '../slot/pair-facts.ts'
+import { LEADER_WAIT, slotWait } from '../slot/reason.ts'
+import { isLost } from '../model/node-condition.ts'
 import { pairedSlot } from '../state/pair-state.ts'
 import {
   byAge,
@@ -61,6 +64,7 @@ export function watchPlanner(swarm: FakeSwarm): void {
     idle = { index: store.index, atMs: nowMs }
     deepStrictEqual(missedActions(swarm, planner), [], 'the idle planner has missed work')
     checkIndependentTasks(planner.emptyPlan())
+    checkReasons(store, clock.wallMs())
   })
   // A violation may last for only one entry. It is thrown later, outside the store's listener.
   store.onCommit((commit) => {
@@ -72,6 +76,15 @@ export function watchPlanner(swarm: FakeSwarm): void {
     const problem = isAssigning ? findOvercommitment(store) : undefined
     if (problem !== undefined) swarm.afterEachStep.push(() => ok(false, problem))
   })
+}
+
+function checkReasons(store: StoreView, wallMs: number): void {
+  for (const task of withoutStandbys(store.list('tasks')).filter(shouldRun)) {
+    const { rule, reason } = slotWait(store, task, wallMs) ?? {}
+    ok(reason !== LEADER_WAIT, `${task.id} is said to wait for ${rule}, but the leader is idle`)
+    const isKept = task.desiredState === 'ready' || isLost(store, task)
+    ok(reason !== undefined || !isKept || isUnassigned(task), `${task.id} waits without a reason`)
+  }
 }
 
 function checkIndependentTasks(plan: Plan): void {

@@ -41,7 +41,10 @@ async function drainObstacle(api: SwarmApi, nodeId: string): Promise<string | un
   const running =
     node.SkeinDrain?.Tasks ?? own.filter(({ Status }) => !ENDED_STATES.has(Status.State)).length
   // A node that is down cannot report that its tasks have stopped.
-  if (running > 0 && node.Status.State !== 'down') return `${pluralise(running, 'task')} to stop`
+  if (running > 0 && node.Status.State !== 'down') {
+    const [wait] = node.SkeinDrain?.Waiting ?? []
+    return `${pluralise(running, 'task')} to stop${wait ? ` (${wait.Name}: ${wait.Reason})` : ''}`
+  }
   const slots = new Set(own.filter(({ Slot }) => Slot !== undefined).map(slotOf))
   if (slots.size === 0) return undefined
   const waiting = (await api.tasks()).find(

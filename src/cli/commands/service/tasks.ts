@@ -22,6 +22,7 @@ import { createNameResolver, unresolvedNames } from '../../../stack/progress/tas
 import type { TaskNames } from '../../../stack/progress/task-names.ts'
 import { isTable, printRows, type Row } from '../../output/table.ts'
 import type { ServiceJson } from '../../../api/services/service-json.ts'
+import { nameList } from '../../../base/wording.ts'
 import type { TaskJson } from '../../../api/services/task-json.ts'
 import { canaryText } from '../../../stack/progress/canary-progress.ts'
 
@@ -144,6 +145,11 @@ export async function printTasks(
   for (const { task, names } of isIndented && !noTrunc ? namedTasks : []) {
     if (task.SkeinVolumeMove === undefined) continue
     context.console.writeError(`${names.task} ${printableLine(task.SkeinVolumeMove.Message)}\n`)
+  }
+  const waiting = isIndented ? namedTasks.filter(({ task }) => task.SkeinWait) : []
+  for (const [reason, group] of Map.groupBy(waiting, ({ task }) => task.SkeinWait?.Reason)) {
+    const names = nameList(group.map((each) => each.names.task))
+    context.console.writeError(`${printableLine(`${names}: ${reason}`)}\n`)
   }
   return rows.length
 }

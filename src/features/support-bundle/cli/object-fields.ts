@@ -158,6 +158,7 @@ export const TASK = fields(`${META} ServiceID Slot NodeID DesiredState SkeinUnkn
   JobIteration: Version,
   NetworksAttachments: fields('Addresses', { Network: fields('ID') }),
   SkeinVolumeMove: fields('Message NodeID'),
+  SkeinWait: fields('Rule Reason'),
   SkeinImageFetch: fields('CurrentBytes TotalBytes Sources'),
 })
 
