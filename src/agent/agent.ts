@@ -11,6 +11,7 @@
  */
 import { existsSync } from 'node:fs'
 import { SwarmError } from '../base/errors.ts'
+import { Listeners } from '../base/listeners.ts'
 import { Semaphore } from '../base/semaphore.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { compareTaskStates, isTerminal, type Task } from '../store/tables/tasks.ts'
@@ -97,7 +98,9 @@ export class Agent {
    */
   readonly #runners = new Map<string, TrackedRunner>()
   readonly #activeLoops = new Set<Promise<void>>()
-  readonly #listeners = new Set<() => void>()
+  readonly #listeners = new Listeners()
+  /** Calls `listener` whenever the result of `tasks` changes. */
+  readonly onChange = this.#listeners.subscribe
   #unwatch: (() => void) | undefined
 
   constructor(components: AgentComponents, options: AgentOptions) {
@@ -226,14 +229,6 @@ export class Agent {
   }
 
   /**
-   * Calls `listener` whenever the result of `tasks` changes. Returns a function that unsubscribes.
-   */
-  onChange(listener: () => void): () => void {
-    this.#listeners.add(listener)
-    return () => this.#listeners.delete(listener)
-  }
-
-  /**
    * Stops a task's container on a user's request. The task then proceeds as if its program had
    * exited.
    * @throws NOT_FOUND
@@ -324,7 +319,7 @@ export class Agent {
 
   #notify(): void {
     this.#gate.onTasksChanged()
-    for (const listener of this.#listeners) listener()
+    this.#listeners.notify()
   }
 
   #onStatus(runner: TaskRun): void {

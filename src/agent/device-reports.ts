@@ -3,6 +3,7 @@
  * watched and reported, and nothing is loaded until there is one.
  */
 import { isDeepStrictEqual } from 'node:util'
+import { Listeners } from '../base/listeners.ts'
 import type { Loop, LoopBody } from '../store/loops/loop.ts'
 import { devicePaths } from '../store/tables/node-devices.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
@@ -11,7 +12,9 @@ import type { DevicePoller, PollerComponents } from './devices/device-poller.ts'
 
 export class DeviceReports {
   readonly #components: PollerComponents
-  readonly #listeners = new Set<() => void>()
+  readonly #listeners = new Listeners()
+  /** Calls `listener` when the description has changed. Returns a function that unsubscribes. */
+  readonly onChange = this.#listeners.subscribe
   /** Undefined until the first check, so that a restart does not withdraw the stored list. */
   #present: readonly string[] | undefined
 
@@ -22,12 +25,6 @@ export class DeviceReports {
   describe(stored?: NodeDescription): Pick<NodeDescription, 'devices'> {
     const devices = this.#present ?? stored?.devices ?? []
     return devices.length === 0 ? {} : { devices }
-  }
-
-  /** Calls `listener` when the description has changed. Returns a function that unsubscribes. */
-  onChange(listener: () => void): () => void {
-    this.#listeners.add(listener)
-    return () => this.#listeners.delete(listener)
   }
 
   /** Returns the loop that watches the devices that the services in `store` ask for. */
@@ -57,7 +54,7 @@ export class DeviceReports {
   #set(present: readonly string[]): void {
     if (isDeepStrictEqual(present, this.#present)) return
     this.#present = present
-    for (const listener of this.#listeners) listener()
+    this.#listeners.notify()
   }
 }
 

@@ -3,9 +3,9 @@
  * leader, so the new task starts even if the link fails just after the old one was told to stop.
  */
 import type { Clock } from '../base/clock.ts'
-import { rejectOnAbort } from '../base/deadline.ts'
 import { OLD_TASK_WAIT_MS, delaysHandover, isTakingOver } from '../store/specs/task-handover.ts'
 import type { Task } from '../store/tables/tasks.ts'
+import { untilStore } from '../store/until-store.ts'
 import type { StoreView } from '../store/view.ts'
 import type { TaskRunner } from './task-runner.ts'
 
@@ -44,16 +44,5 @@ async function untilStoppedElsewhere(
     (store.get('nodes', other.nodeId)?.status.state ?? 'down') !== 'down'
   const hasStopped = (): boolean =>
     !store.find('tasks', 'serviceId', task.serviceId).some(isAwaited)
-  if (hasStopped()) return
-  const { promise, resolve } = Promise.withResolvers<void>()
-  const timer = clock.after(OLD_TASK_WAIT_MS, resolve)
-  const unwatch = store.onCommit(() => {
-    if (hasStopped()) resolve()
-  })
-  try {
-    await rejectOnAbort(signal, promise)
-  } finally {
-    timer.cancel()
-    unwatch()
-  }
+  await untilStore({ store, clock }, OLD_TASK_WAIT_MS, hasStopped, signal)
 }

@@ -12,6 +12,8 @@
 import type { Clock } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
 import { newIdentifier } from '../base/identifiers.ts'
+import { Listeners } from '../base/listeners.ts'
+import { nextChange } from '../base/wait-until.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { Features } from '../store/features.ts'
 import { isTerminal, type Task, type TaskStatus } from '../store/tables/tasks.ts'
@@ -129,7 +131,7 @@ export class RestartReporter {
   readonly #nodeId: string
   /** IDs of the successors to report, oldest first. */
   readonly #queue = new Set<string>()
-  #wake: (() => void) | undefined
+  readonly #queued = new Listeners()
 
   constructor(components: RestartComponents, options: { readonly nodeId: string }) {
     this.#components = components
@@ -144,14 +146,17 @@ export class RestartReporter {
   /** Queues a successor for reporting. */
   enqueue(successorId: string): void {
     this.#queue.add(successorId)
-    this.#wake?.()
+    this.#queued.notify()
   }
 
   /** Runs the reporting loop until `signal` aborts. Call it only once. */
   async run(signal: AbortSignal): Promise<void> {
     let batchSize = BATCH_MAX
     while (!signal.aborted) {
-      await this.#untilQueued(signal)
+      if (this.#queue.size === 0) {
+        using change = nextChange({ sources: [this.#queued.subscribe], signal })
+        await change.happened
+      }
       const batch = this.#takeBatch(batchSize)
       if (batch.length === 0) continue
       batchSize = (await this.#report(batch, signal)) ? BATCH_MAX : 1
@@ -215,19 +220,6 @@ export class RestartReporter {
       this.#components.onRejected(successorId)
     }
     return true
-  }
-
-  #untilQueued(signal: AbortSignal): Promise<void> {
-    if (this.#queue.size > 0 || signal.aborted) return Promise.resolve()
-    return new Promise((resolve) => {
-      const finish = (): void => {
-        this.#wake = undefined
-        signal.removeEventListener('abort', finish)
-        resolve()
-      }
-      this.#wake = finish
-      signal.addEventListener('abort', finish, { once: true })
-    })
   }
 }
 

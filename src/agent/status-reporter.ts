@@ -7,7 +7,9 @@
 import { backoffMs } from '../base/backoff.ts'
 import { isSwarmError } from '../base/errors.ts'
 import { newIdentifier } from '../base/identifiers.ts'
+import { Listeners } from '../base/listeners.ts'
 import type { Random } from '../base/random.ts'
+import { nextChange } from '../base/wait-until.ts'
 import type { TaskStatus } from '../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX } from '../store/transactions/transaction.ts'
 import type { ObserveTaskAction, Proposer } from '../store/transactions/transaction.ts'
@@ -39,7 +41,7 @@ export class StatusReporter {
   readonly #nodeId: string
   /** The newest unreported status of each task. Bounded by the number of tasks on this node. */
   readonly #pending = new Map<string, TaskStatus>()
-  #wake: (() => void) | undefined
+  readonly #queued = new Listeners()
   #isReporting = false
   /** The promise that {@link settled} returns while reports are outstanding. */
   #settled = Promise.withResolvers<void>()
@@ -52,7 +54,7 @@ export class StatusReporter {
   /** Queues `status` for reporting, replacing any pending status of the same task. */
   observe(taskId: string, status: TaskStatus): void {
     this.#pending.set(taskId, status)
-    this.#wake?.()
+    this.#queued.notify()
   }
 
   /** Drops a task's pending report. */
@@ -69,7 +71,10 @@ export class StatusReporter {
   /** Runs the reporting loop until `signal` aborts. Call it only once. */
   async run(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
-      await this.#untilQueued(signal)
+      if (this.#pending.size === 0) {
+        using change = nextChange({ sources: [this.#queued.subscribe], signal })
+        await change.happened
+      }
       this.#isReporting = true
       if (!(await this.#coalesce(signal))) return
       await this.#report(signal)
@@ -144,19 +149,6 @@ export class StatusReporter {
 
   #requeue(batch: ReadonlyMap<string, TaskStatus>): void {
     for (const [id, status] of batch) if (!this.#pending.has(id)) this.#pending.set(id, status)
-  }
-
-  #untilQueued(signal: AbortSignal): Promise<void> {
-    if (this.#pending.size > 0 || signal.aborted) return Promise.resolve()
-    return new Promise((resolve) => {
-      const finish = (): void => {
-        this.#wake = undefined
-        signal.removeEventListener('abort', finish)
-        resolve()
-      }
-      this.#wake = finish
-      signal.addEventListener('abort', finish, { once: true })
-    })
   }
 }
 

@@ -6,6 +6,8 @@
  * wake the loop. A step that throws is repeated, so that no error leaves a task without a runner.
  */
 import { rejectOnAbort } from '../base/deadline.ts'
+import { Listeners } from '../base/listeners.ts'
+import { waitUntil } from '../base/wait-until.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { compareTaskStates, isTerminal, type Task, type TaskStatus } from '../store/tables/tasks.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
@@ -28,7 +30,7 @@ export class TaskRunner {
   readonly #abandoned = new AbortController()
   #released = Promise.withResolvers<void>()
   #isEnding = false
-  #wake: (() => void) | undefined
+  readonly #changes = new Listeners()
 
   constructor(record: TaskRecord, components: RunnerComponents) {
     this.#components = components
@@ -83,7 +85,7 @@ export class TaskRunner {
     if (isTerminal(this.status.state)) return
     if (this.#attempt.gate.recheck()) this.#components.onStopRequested()
     this.#progress.refreshPair()
-    this.#wake?.()
+    this.#changes.notify()
   }
 
   /** @throws if the record cannot be saved, in which case the hold is unchanged */
@@ -118,7 +120,7 @@ export class TaskRunner {
     const { predecessorStatus: _reported, ...kept } = this.#progress.record
     this.#progress.amend({ task, origin: 'store', seenIndex: this.#components.store.index }, kept)
     if (shouldStop(task) || isTerminal(task.status.state)) this.#stop()
-    this.#wake?.()
+    this.#changes.notify()
   }
 
   /** Stops the task and deletes its directory, because it has been removed from the store. */
@@ -128,7 +130,7 @@ export class TaskRunner {
     // Other nodes' balancers must reach the current store index before the task is stopped.
     this.#progress.amend({ seenIndex: this.#components.store.index })
     this.#stop()
-    this.#wake?.()
+    this.#changes.notify()
   }
 
   /** Like `remove`, but gives up on failing steps, so that the node can leave its swarm. */
@@ -250,19 +252,8 @@ export class TaskRunner {
     this.#released.resolve()
   }
 
-  #until(condition: () => boolean, signal = this.#components.signal): Promise<void> {
-    return new Promise((resolve, reject) => {
-      const check = (): void => {
-        if (!signal.aborted && !condition()) return
-        signal.removeEventListener('abort', check)
-        this.#wake = undefined
-        if (signal.aborted) reject(signal.reason as Error)
-        else resolve()
-      }
-      signal.addEventListener('abort', check)
-      this.#wake = check
-      check()
-    })
+  async #until(condition: () => boolean, signal = this.#components.signal): Promise<void> {
+    await waitUntil(condition, { sources: [this.#changes.subscribe], signal })
   }
 }
 

@@ -6,11 +6,13 @@
  * A task holds its lock from just before it starts until its container is gone. Nothing is stored,
  * because a restarted agent derives the locks from its task records before it starts any task.
  */
-import { rejectOnAbort } from '../base/deadline.ts'
 import { isSwarmError } from '../base/errors.ts'
+import { Listeners } from '../base/listeners.ts'
+import { waitUntil } from '../base/wait-until.ts'
 import { expandTemplate, templateValues } from '../store/specs/task-templates.ts'
 import { activeUpdateConfig } from '../store/tables/services.ts'
 import type { Task } from '../store/tables/tasks.ts'
+import { commitsOf } from '../store/until-store.ts'
 import type { StoreView } from '../store/view.ts'
 import type { TaskWait } from './task-hooks.ts'
 
@@ -25,7 +27,7 @@ interface Holder {
 export class VolumeLocks {
   readonly #store: Pick<StoreView, 'get' | 'onCommit'>
   readonly #holders = new Map<string, Holder>()
-  readonly #waiters = new Set<() => void>()
+  readonly #releases = new Listeners()
 
   constructor(store: Pick<StoreView, 'get' | 'onCommit'>) {
     this.#store = store
@@ -58,17 +60,18 @@ export class VolumeLocks {
   async acquire(task: Task, { signal, onWaiting }: TaskWait): Promise<void> {
     const names = this.#volumeNames(task)
     if (names.length === 0) return
-    let reported: string | undefined
+    // A commit may change the order of the service's updates.
+    const sources = [this.#releases.subscribe, commitsOf(this.#store)]
     for (let reason = this.#obstacle(task, names); reason; reason = this.#obstacle(task, names)) {
-      await (reason === reported ? this.#untilChanged(signal) : onWaiting(reason))
-      reported = reason
+      await onWaiting(reason)
+      await waitUntil(() => this.#obstacle(task, names) !== reason, { sources, signal })
     }
     signal.throwIfAborted()
     this.#holders.set(task.id, { task, names, hasStarted: false })
   }
 
   release(taskId: string): void {
-    if (this.#holders.delete(taskId)) for (const wake of this.#waiters) wake()
+    if (this.#holders.delete(taskId)) this.#releases.notify()
   }
 
   #obstacle(task: Task, names: readonly string[]): string | undefined {
@@ -95,19 +98,6 @@ export class VolumeLocks {
     if (task.serviceId !== other.serviceId || task.jobIteration !== undefined) return false
     const service = this.#store.get('services', task.serviceId)
     return service !== undefined && activeUpdateConfig(service)?.Order === 'start-first'
-  }
-
-  /** Resolves when a lock is released, or a commit may have changed a service's order. */
-  async #untilChanged(signal: AbortSignal): Promise<void> {
-    const { promise, resolve } = Promise.withResolvers<void>()
-    const unwatch = this.#store.onCommit(() => resolve())
-    this.#waiters.add(resolve)
-    try {
-      await rejectOnAbort(signal, promise)
-    } finally {
-      this.#waiters.delete(resolve)
-      unwatch()
-    }
   }
 
   #volumeNames(task: Task): readonly string[] {

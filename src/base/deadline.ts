@@ -94,6 +94,24 @@ export function rejectOnAbort<T>(signal: AbortSignal, work: Promise<T>): Promise
   })
 }
 
+/** Calls `listener` when `signal` aborts, or immediately if it already has. */
+export function whenAborted(signal: AbortSignal | undefined, listener: () => void): Disposable {
+  if (signal?.aborted === true) listener()
+  signal?.addEventListener('abort', listener, { once: true })
+  return { [Symbol.dispose]: () => signal?.removeEventListener('abort', listener) }
+}
+
+/** Settles like `work`, or resolves to undefined after `timeoutMs`. The work is not cancelled. */
+export function within<T>(
+  clock: Clock,
+  timeoutMs: number,
+  work: Promise<T>,
+): Promise<T | undefined> {
+  const { promise: timeout, resolve } = Promise.withResolvers<undefined>()
+  const timer = clock.after(timeoutMs, () => resolve(undefined))
+  return Promise.race([work, timeout]).finally(() => timer.cancel())
+}
+
 /** Builds the error for a deadline whose `parent` signal was aborted. */
 export function cancellationError(subject: string, parent: AbortSignal | undefined): SwarmError {
   return new SwarmError('ABORTED', `${subject}: cancelled by the caller`, {

@@ -6,6 +6,7 @@
  * proxies respond by inspecting the object.
  */
 import type { Clock } from './clock.ts'
+import { Listeners } from './listeners.ts'
 
 /** Matches the size of dockerd's event history. */
 export const HISTORY_SIZE = 256
@@ -41,7 +42,9 @@ export interface EventSink {
 export class EventLog implements EventSink {
   readonly #clock: Pick<Clock, 'wallMs'>
   readonly #history: LoggedEvent[] = []
-  readonly #listeners = new Set<(event: LoggedEvent) => void>()
+  readonly #listeners = new Listeners<[event: LoggedEvent]>()
+  /** Calls `listener` with each new event. Returns a function that unsubscribes. */
+  readonly subscribe = this.#listeners.subscribe
   #periodicCount = 0
   #lastMs = 0
   /** Number of earlier events in the millisecond `#lastMs`. */
@@ -57,18 +60,12 @@ export class EventLog implements EventSink {
     this.#lastMs = nowMs
     const logged = { ...event, timeUs: Math.floor(nowMs * 1000) + this.#sequence }
     this.#retain(logged)
-    for (const listener of this.#listeners) listener(logged)
+    this.#listeners.notify(logged)
   }
 
   /** Returns the retained events, oldest first. */
   history(): readonly LoggedEvent[] {
     return [...this.#history]
-  }
-
-  /** Calls `listener` with each new event. Returns a function that unsubscribes. */
-  subscribe(listener: (event: LoggedEvent) => void): () => void {
-    this.#listeners.add(listener)
-    return () => this.#listeners.delete(listener)
   }
 
   /** Periodic events and the others are limited to {@link HISTORY_SIZE} each. */

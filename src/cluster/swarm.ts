@@ -21,6 +21,7 @@
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
+import { Listeners } from '../base/listeners.ts'
 import type {
   InitRequest,
   JoinRequest,
@@ -81,7 +82,9 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   readonly #options: SwarmOptions
   readonly #resumption: Resumption
   readonly #unlocker: Unlocker
-  readonly #listeners = new Set<(commit: Commit) => void>()
+  readonly #listeners = new Listeners<[commit: Commit]>()
+  /** Calls `listener` after each commit, even if the member is replaced. */
+  readonly onCommit = this.#listeners.subscribe
   readonly management: Management
   #state: State<A> = { type: 'inactive' }
   /** The manager addresses of the join in progress. */
@@ -136,15 +139,6 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
 
   get addresses(): NodeAddresses | undefined {
     return this.#active?.addresses
-  }
-
-  /**
-   * Calls `listener` after each commit, even if the member is replaced. Returns a function that
-   * unsubscribes it.
-   */
-  onCommit(listener: (commit: Commit) => void): () => void {
-    this.#listeners.add(listener)
-    return () => this.#listeners.delete(listener)
   }
 
   status(): SwarmStatus {
@@ -443,9 +437,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     this.#state = { type: 'active', ...active }
     this.#resumption.succeeded()
     this.#components.log.info({ node: member.nodeId }, 'this node is an active swarm member')
-    member.store.onCommit((commit) => {
-      for (const listener of this.#listeners) listener(commit)
-    })
+    member.store.onCommit((commit) => this.#listeners.notify(commit))
     member.onRemoved((manager) => {
       this.#removal = this.#withoutAutoJoin(() => this.#onRemoved(active, manager))
     })

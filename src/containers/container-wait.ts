@@ -2,6 +2,7 @@
  * Implements the conditions of `docker wait`. A wait ends only when `inspect` shows the exit, so
  * that the client can inspect, remove or start the container straight away.
  */
+import { rejectOnAbort } from '../base/deadline.ts'
 import { exitCodeOf, isUp } from './container-state.ts'
 import type { ContainerOperations, NodeContainer, NodeContainers } from './interfaces.ts'
 import { delay, type Clock } from '../base/clock.ts'
@@ -28,12 +29,12 @@ interface StandaloneWaitComponents {
  * Waits for a standalone container by watching lifecycle events, because its restart policy may
  * start it again, or it may be removed as soon as it exits.
  */
-export function waitForStandalone(
+export async function waitForStandalone(
   { containers, lifecycle, events }: StandaloneWaitComponents,
   container: NodeContainer,
   { condition, signal }: WaitOptions,
 ): Promise<number> {
-  const { promise, resolve, reject } = Promise.withResolvers<number>()
+  const { promise, resolve } = Promise.withResolvers<number>()
   let exitCode: number | undefined
   const check = (): void => {
     const current = maybeFind(containers, container.id)
@@ -43,19 +44,15 @@ export function waitForStandalone(
       (condition === 'not-running' && !isUp(current))
     if (isOver) resolve(exitCode ?? exitCodeOf(current ?? container) ?? 0)
   }
-  const unwatch = lifecycle.onChange((id) => id === container.id && check())
-  const unsubscribe = events.subscribe(({ id, action, attributes }) => {
-    if (id === container.id && action === 'die') exitCode = Number(attributes['exitCode'])
-  })
-  const onAbort = (): void => reject(signal.reason)
-  signal.addEventListener('abort', onAbort, { once: true })
-  if (signal.aborted) onAbort()
+  using held = new DisposableStack()
+  held.defer(lifecycle.onChange((id) => id === container.id && check()))
+  held.defer(
+    events.subscribe(({ id, action, attributes }) => {
+      if (id === container.id && action === 'die') exitCode = Number(attributes['exitCode'])
+    }),
+  )
   check()
-  return promise.finally(() => {
-    unwatch()
-    unsubscribe()
-    signal.removeEventListener('abort', onAbort)
-  })
+  return await rejectOnAbort(signal, promise)
 }
 
 interface TaskWaitComponents {

@@ -2,6 +2,7 @@
 import type { Timer } from '../base/clock.ts'
 import type { ClockAndLog } from '../base/components.ts'
 import { LatestTask } from '../base/latest-task.ts'
+import { Listeners } from '../base/listeners.ts'
 import { fillBallast } from './ballast.ts'
 import { isDiskFull } from './disk-space.ts'
 
@@ -10,7 +11,8 @@ const POLL_MS = 2_000
 export class DiskWatch implements AsyncDisposable {
   readonly #components: ClockAndLog
   readonly #directory: string
-  readonly #listeners = new Set<() => void>()
+  readonly #listeners = new Listeners()
+  readonly onChange = this.#listeners.subscribe
   readonly #ballast: LatestTask<'fill'>
   #wasFull = false
   #poll: Timer | undefined
@@ -46,14 +48,8 @@ export class DiskWatch implements AsyncDisposable {
       log.info(fields, 'the disk has space again')
       this.#ballast.request('fill')
     }
-    for (const listener of this.#listeners) listener()
+    this.#listeners.notify()
     return isFull
-  }
-
-  /** Returns a function that unsubscribes. */
-  onChange(listener: () => void): () => void {
-    this.#listeners.add(listener)
-    return () => this.#listeners.delete(listener)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

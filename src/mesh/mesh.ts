@@ -6,8 +6,9 @@
  * `setMembers` is called. Handlers registered between those two calls therefore miss nothing.
  */
 import { assert } from '../base/assert.ts'
+import { Listeners } from '../base/listeners.ts'
 import { MESH_PROTOCOL_VERSION } from './streams/control-message.ts'
-import { deadline } from '../base/deadline.ts'
+import { deadline, whenAborted } from '../base/deadline.ts'
 import { SwarmError } from '../base/errors.ts'
 import { base36 } from '../base/identifiers.ts'
 import type { Logger } from '../base/log.ts'
@@ -134,7 +135,8 @@ class NodeMesh implements MeshHost {
   readonly #handlers = new Map<string, (body: unknown, from: string) => Promise<unknown>>()
   readonly #streamHandlers = new Map<string, (header: unknown, stream: Duplex) => Promise<void>>()
   readonly #isManager: ManagerCheck = (...caller) => this.#managerCheck?.(...caller) ?? false
-  readonly #listeners = new Set<(peer: PeerState) => void>()
+  readonly #listeners = new Listeners<[peer: PeerState]>()
+  readonly onPeer = this.#listeners.subscribe
   readonly #handshakes: HandshakePacer
   #managerCheck: ManagerCheck | undefined
   #links: LinkManager | undefined
@@ -216,11 +218,6 @@ class NodeMesh implements MeshHost {
     return this.#links?.peers.get(nodeId)?.state
   }
 
-  onPeer(listener: (peer: PeerState) => void): () => void {
-    this.#listeners.add(listener)
-    return () => this.#listeners.delete(listener)
-  }
-
   setManagerCheck(check: ManagerCheck): void {
     this.#managerCheck = check
   }
@@ -297,8 +294,8 @@ class NodeMesh implements MeshHost {
       })
     this.#host?.readLimiter.onStreamOpened(session.connection)
     const duplex = this.#createDuplex(session, stream)
-    const onAbort = (): void => duplex.abort(signal.reason as Error)
-    signal.addEventListener('abort', onAbort, { once: true })
+    using held = new DisposableStack()
+    held.use(whenAborted(signal, () => duplex.abort(signal.reason as Error)))
     try {
       signal.throwIfAborted()
       await duplex.sendHeader(streamHeader)
@@ -306,8 +303,6 @@ class NodeMesh implements MeshHost {
     } catch (error) {
       duplex.abort(error as Error)
       throw error
-    } finally {
-      signal.removeEventListener('abort', onAbort)
     }
   }
 
@@ -398,7 +393,7 @@ class NodeMesh implements MeshHost {
       handle: (method, handler) => this.handle(method, handler),
       handleStream: (method, handler) => this.handleStream(method, handler),
       openStream: (session, header, options) => this.#openStreamOn(session, header, options),
-      onPeer: (state) => this.#listeners.forEach((listener) => listener(state)),
+      onPeer: (state) => this.#listeners.notify(state),
     }
     return new LinkManager(components, this.#self, this.#timers)
   }

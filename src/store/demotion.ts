@@ -8,7 +8,7 @@ import type { Clock } from '../base/clock.ts'
 import type { Node } from './tables/nodes.ts'
 import type { UpdateAction } from './transactions/transaction.ts'
 import type { StoreView } from './view.ts'
-import { waitUntil } from './wait-until.ts'
+import { untilStore } from './until-store.ts'
 import { demotedSpec } from './specs/node-labels.ts'
 
 /** Timeout for the leader's steps, which may include a leadership transfer. */
@@ -35,5 +35,5 @@ export async function waitForDemotion(
     const node = store.get('nodes', nodeId)
     return node?.spec.Role !== 'worker' || (node.certificate === undefined && !isVoter())
   }
-  return await waitUntil({ store, clock }, DEMOTION_TIMEOUT_MS, isComplete)
+  return await untilStore({ store, clock }, DEMOTION_TIMEOUT_MS, isComplete)
 }

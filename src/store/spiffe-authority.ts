@@ -13,7 +13,7 @@ import type {
 } from './tables/identity-authority.ts'
 import type { Action } from './transactions/transaction.ts'
 import type { StoreView } from './view.ts'
-import { waitUntil } from './wait-until.ts'
+import { untilStore } from './until-store.ts'
 
 const AUTHORITY_ID = identifierFrom('identity authority', '')
 
@@ -80,7 +80,7 @@ export function waitForUrgentRotation(components: {
   readonly store: Pick<StoreView, 'get' | 'onCommit'>
   readonly clock: Clock
 }): Promise<boolean> {
-  return waitUntil(components, URGENT_ROTATION_TIMEOUT_MS, () => {
+  return untilStore(components, URGENT_ROTATION_TIMEOUT_MS, () => {
     const authority = readAuthority(components.store)
     return authority === undefined || !isUrgent(authority)
   })

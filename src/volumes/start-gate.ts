@@ -5,11 +5,13 @@
  */
 import { delay, type Clock } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
+import { nextChange } from '../base/wait-until.ts'
 import type { TaskPlan } from '../runtime/executor.ts'
 import { features } from '../store/features.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
 import type { Task, TaskStatus } from '../store/tables/tasks.ts'
 import { isUnchangedCopy, type VolumeReport } from '../store/tables/volumes.ts'
+import { commitsOf } from '../store/until-store.ts'
 import type { StoreView } from '../store/view.ts'
 import { reportOf } from './volume-identities.ts'
 import type { VolumeStore } from './volume-store.ts'
@@ -77,11 +79,13 @@ export class StartGate {
   }
 
   async #untilOpened(plan: Plan, mounts: readonly MountSpec[], wait: GateWait): Promise<Opened> {
-    const { clock, volumes } = this.#components
+    const { clock, store, volumes } = this.#components
+    const sources = [commitsOf(store), volumes.identities.onChange]
+    const timeout = { clock, afterMs: RECHECK_MS }
     const byName = new Map(mounts.map((mount) => [mount.Source ?? '', mount]))
     let reason: string | undefined
     for (;;) {
-      using change = this.#watch(wait.signal)
+      using change = nextChange({ sources, timeout, signal: wait.signal })
       const result = await volumes.exclusively([...byName.keys()], () =>
         this.#tryToOpen(plan, byName, wait.signal),
       )
@@ -197,23 +201,5 @@ export class StartGate {
     await volumes.findOrCreateFor(mount)
     await volumes.identities.renew(name, 'live', volumeId)
     return undefined
-  }
-
-  /** `happened` resolves when another check may give another result, or `signal` aborts. */
-  #watch(signal: AbortSignal): Disposable & { readonly happened: Promise<void> } {
-    const { clock, store, volumes } = this.#components
-    const { promise, resolve } = Promise.withResolvers<void>()
-    const wake = (): void => resolve()
-    const timer = clock.after(RECHECK_MS, wake)
-    const subscriptions = [store.onCommit(wake), volumes.identities.onChange(wake)]
-    signal.addEventListener('abort', wake)
-    return {
-      happened: promise,
-      [Symbol.dispose]: () => {
-        timer.cancel()
-        for (const unsubscribe of subscriptions) unsubscribe()
-        signal.removeEventListener('abort', wake)
-      },
-    }
   }
 }

@@ -8,6 +8,7 @@
 import { existsSync } from 'node:fs'
 import { isDeepStrictEqual } from 'node:util'
 import { newIdentifier } from '../base/identifiers.ts'
+import { Listeners } from '../base/listeners.ts'
 import type { Random } from '../base/random.ts'
 import type { Volume } from '../store/specs/local-volume.ts'
 import { firstVersion, newBranch, nextGeneration } from '../store/specs/volume-version.ts'
@@ -31,9 +32,6 @@ export type FormerUse = Pick<VolumeReport, 'state' | 'takenMs'>
 /** `live` stands for a swarm task, and `changed` for any other writer. */
 export type Writer = 'live' | 'changed'
 
-/** The report is undefined if the volume has vanished, or has no identity. */
-type Listener = (name: string, report: VolumeReport | undefined) => void
-
 interface Components {
   readonly random: Random
   readonly copies: CopyState
@@ -46,7 +44,12 @@ export class VolumeIdentities {
   readonly #components: Components
   /** The identities as they were last read or written. */
   readonly #reports = new Map<string, VolumeReport>()
-  readonly #listeners = new Set<Listener>()
+  readonly #listeners = new Listeners<[name: string, report: VolumeReport | undefined]>()
+  /**
+   * Calls `listener` when {@link reports} changes or a volume is created. The report is undefined
+   * if the volume has vanished, or has no identity.
+   */
+  readonly onChange = this.#listeners.subscribe
 
   constructor(components: Components) {
     this.#components = components
@@ -58,15 +61,6 @@ export class VolumeIdentities {
 
   get reports(): ReadonlyMap<string, VolumeReport> {
     return this.#reports
-  }
-
-  /**
-   * Calls `listener` when {@link reports} changes or a volume is created. Returns a function that
-   * unsubscribes.
-   */
-  onChange(listener: Listener): () => void {
-    this.#listeners.add(listener)
-    return () => this.#listeners.delete(listener)
   }
 
   /** Whether a volume of this name has an identity, or had one before its directory vanished. */
@@ -174,14 +168,14 @@ export class VolumeIdentities {
 
   /** Call when a volume has been created, because a service may be waiting for it. */
   onCreated(name: string): void {
-    for (const listener of this.#listeners) listener(name, this.#reports.get(name))
+    this.#listeners.notify(name, this.#reports.get(name))
   }
 
   /** Call when a user has removed the volume, whose identity was `last`. */
   onRemoved(name: string, last: Identity | undefined): void {
     this.#reports.delete(name)
     const report = last && ({ version: last.version, state: 'removed' } as const)
-    for (const listener of this.#listeners) listener(name, report)
+    this.#listeners.notify(name, report)
   }
 
   #afterWrite(found: Identity, writer: Writer): Identity {
@@ -199,7 +193,7 @@ export class VolumeIdentities {
     if (isDeepStrictEqual(report, this.#reports.get(name))) return
     if (report === undefined) this.#reports.delete(name)
     else this.#reports.set(name, report)
-    for (const listener of this.#listeners) listener(name, report)
+    this.#listeners.notify(name, report)
   }
 
   async #match(name: string): Promise<IdentityMatch> {

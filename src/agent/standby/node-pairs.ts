@@ -3,6 +3,7 @@ import { delay, type Timer } from '../../base/clock.ts'
 import type { BaseComponents } from '../../base/components.ts'
 import { errorText } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
+import { Listeners } from '../../base/listeners.ts'
 import { pairsOf, partnerOf } from '../../store/specs/standby.ts'
 import { slotKey, type Task } from '../../store/tables/tasks.ts'
 import { HEARTBEAT_MS, SILENCE_MS, type PairMessage } from '../../store/takeover-rule.ts'
@@ -41,7 +42,8 @@ export class NodePairs implements LocalPairs {
   /** By slot key. */
   readonly #sides = new Map<string, PairSide>()
   readonly #links = new Map<string, PartnerLink>()
-  readonly #listeners = new Set<() => void>()
+  readonly #listeners = new Listeners()
+  readonly onChange = this.#listeners.subscribe
   readonly #closed = new AbortController()
   readonly #opening: Lazy<PairCopies | undefined>
   #copies: PairCopies | undefined
@@ -109,11 +111,6 @@ export class NodePairs implements LocalPairs {
     return [...this.#sides.values()].map(({ state }) => state)
   }
 
-  onChange(listener: () => void): () => void {
-    this.#listeners.add(listener)
-    return () => this.#listeners.delete(listener)
-  }
-
   sideOf(task: Task): PairSide | undefined {
     return this.#sides.get(slotKey(task))
   }
@@ -169,7 +166,7 @@ export class NodePairs implements LocalPairs {
     if (sides.length > 0 || hasSynced)
       this.#tickTimer ??= clock.after(HEARTBEAT_MS, () => this.#tick())
     if (changed.length === 0 && !hasSynced) return
-    for (const listener of this.#listeners) listener()
+    this.#listeners.notify()
     // The tasks learn of a commit in a timer. One that it shuts down must not start before that.
     if (hasSynced) this.#forwardShutdowns(runners)
     for (const runner of runners) runner.recheck()

@@ -5,6 +5,8 @@
 import { isDeepStrictEqual } from 'node:util'
 import { wallTimeText, type Timer } from '../../base/clock.ts'
 import type { LoggedEvent } from '../../base/event-log.ts'
+import { Listeners } from '../../base/listeners.ts'
+import { nextChange } from '../../base/wait-until.ts'
 import type { Commit } from '../../store/view.ts'
 import type { ApiComponents } from '../components.ts'
 import type { SwarmContext } from '../../cluster/interfaces.ts'
@@ -57,7 +59,7 @@ class ChangeFeed implements Disposable {
   readonly #subscriptions = new DisposableStack()
   readonly #subscribers = new Set<Subscriber>()
   /** Wakes the clients that are waiting for an update. */
-  readonly #wakers = new Set<() => void>()
+  readonly #updates = new Listeners()
   #state: FeedState
   /** Whether all summaries must be built again, as after a snapshot was restored. */
   #needsRebuild = false
@@ -111,16 +113,9 @@ class ChangeFeed implements Disposable {
   async #untilUpdate(subscriber: Subscriber, signal: AbortSignal): Promise<void> {
     const isDue = (): boolean => this.#failure !== undefined || subscriber.hasUpdate(this.#state)
     if (signal.aborted || isDue()) return
-    const { promise, resolve } = Promise.withResolvers<void>()
-    const finish = (): void => resolve()
-    const wake = (): void => (isDue() ? finish() : undefined)
-    const heartbeat = this.#components.clock.after(HEARTBEAT_MS, finish)
-    signal.addEventListener('abort', finish)
-    this.#wakers.add(wake)
-    await promise
-    this.#wakers.delete(wake)
-    signal.removeEventListener('abort', finish)
-    heartbeat.cancel()
+    const timeout = { clock: this.#components.clock, afterMs: HEARTBEAT_MS }
+    using change = nextChange({ sources: [this.#updates.subscribe], signal, timeout }, isDue)
+    await change.happened
   }
 
   #onCommit(commit: Commit): void {
@@ -171,7 +166,7 @@ class ChangeFeed implements Disposable {
       this.#failure = { error }
       this.#needsRebuild = true
     }
-    for (const wake of this.#wakers) wake()
+    this.#updates.notify()
   }
 
   /** Reads the node's state, and reuses the parts of `before` that have not changed. */

@@ -4,8 +4,8 @@
  * wrong by at most half of that time, however asymmetric the link is (Cristian's algorithm).
  */
 import * as z from 'zod'
-import type { Clock } from '../../base/clock.ts'
 import type { ClockAndLog } from '../../base/components.ts'
+import { within } from '../../base/deadline.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { ignored, meshMethod } from '../../base/mesh-method.ts'
 import type { Mesh, PeerState } from '../../mesh/interfaces.ts'
@@ -43,7 +43,7 @@ export class PeerClocks implements ClockSurvey {
   readonly #readings = new Map<string, Reading>()
   /** The difference between this node's wall clock and its monotonic clock. */
   #epochMs = 0
-  #round: Promise<void> | undefined
+  #round: Promise<unknown> | undefined
 
   constructor(components: Components) {
     this.#components = components
@@ -62,7 +62,7 @@ export class PeerClocks implements ClockSurvey {
     if (due.length > 0) {
       const work = Promise.all(due.map(({ nodeId }) => this.#measure(nodeId)))
       if (isForced) await work
-      else this.#round = waitBriefly(clock, work)
+      else this.#round = within(clock, WAIT_MS, work)
     }
     await this.#round
   }
@@ -107,10 +107,4 @@ function reuseMs({ offset, hasFailed }: Reading): number {
   if (hasFailed) return REUSE_MS.failed
   const { aheadMs = 0, errorMs = 0 } = offset ?? {}
   return Math.abs(aheadMs) - errorMs > NOISE_MS ? REUSE_MS.differing : REUSE_MS.agreeing
-}
-
-async function waitBriefly(clock: Clock, work: Promise<unknown>): Promise<void> {
-  const { promise: timeout, resolve } = Promise.withResolvers<void>()
-  const timer = clock.after(WAIT_MS, resolve)
-  await Promise.race([work, timeout]).finally(() => timer.cancel())
 }

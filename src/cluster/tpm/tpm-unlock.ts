@@ -9,6 +9,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
+import { Listeners } from '../../base/listeners.ts'
 import type { TpmStatus } from '../swarm-status.ts'
 import { backoffMs } from '../../base/backoff.ts'
 import type { Timer } from '../../base/clock.ts'
@@ -40,7 +41,9 @@ export class TpmUnlock {
   readonly #tpm: Tpm
   readonly #directory: string
   readonly #queue = new SerialQueue()
-  readonly #listeners = new Set<() => void>()
+  readonly #listeners = new Listeners()
+  /** Calls `listener` when `status` may have changed. The result unsubscribes it. */
+  readonly onChange = this.#listeners.subscribe
   /** The unlock keys that the file should hold. Empty unless the node key is encrypted. */
   #keys: readonly Uint8Array[] = []
   /** Set once a wrapping key has been sealed or unsealed with the selected PCRs. */
@@ -66,12 +69,6 @@ export class TpmUnlock {
     if (unmeasured === '') return { state: 'sealed', pcrs }
     const problem = `nothing was measured into PCR ${unmeasured}, so it adds no protection`
     return { state: 'sealed', pcrs, problem }
-  }
-
-  /** Calls `listener` when `status` may have changed. The result unsubscribes it. */
-  onChange(listener: () => void): () => void {
-    this.#listeners.add(listener)
-    return () => this.#listeners.delete(listener)
   }
 
   /** Returns the stored unlock key for which `fits` is true. @throws the reason if there is none */
@@ -206,6 +203,6 @@ export class TpmUnlock {
     if (failure !== undefined && failure !== this.#failure)
       this.#components.log.error({ err: failure }, 'the TPM cannot unlock this node')
     this.#failure = failure
-    for (const listener of this.#listeners) listener()
+    this.#listeners.notify()
   }
 }

@@ -7,6 +7,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
+import { Listeners } from '../../base/listeners.ts'
 import type {
   AttachableNetworks,
   EndpointRequest,
@@ -100,7 +101,8 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   /** Names that are reserved by a create or rename in progress. */
   readonly #reservedNames = new Set<string>()
   readonly #creationLock = new ReadWriteLock()
-  readonly #listeners = new Set<(id: string) => void>()
+  readonly #listeners = new Listeners<[id: string]>()
+  readonly onChange = this.#listeners.subscribe
   readonly #stopping = new AbortController()
   readonly #containerComponents: ContainerComponents
 
@@ -140,7 +142,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
         predecessorReleased: () => Promise.resolve(),
       },
       plan: (definition, record, stopped) => this.#plan(definition, record, stopped),
-      onChange: (id) => this.#notifyChange(id),
+      onChange: (id) => this.#listeners.notify(id),
       random: components.random,
       events: components.events,
       onAutoRemove: (id) => this.#autoRemove(id),
@@ -245,7 +247,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     const created = new StandaloneContainer(definition, undefined, this.#containerComponents)
     this.#containers.set(id, created)
     created.events.emit('create')
-    this.#notifyChange(id)
+    this.#listeners.notify(id)
     return id
   }
 
@@ -348,11 +350,6 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
 
   async disconnect(id: string, networkId: string): Promise<void> {
     await this.#networks.disconnect(this.#get(id), networkId)
-  }
-
-  onChange(listener: (id: string) => void): () => void {
-    this.#listeners.add(listener)
-    return () => this.#listeners.delete(listener)
   }
 
   async #resume(): Promise<void> {
@@ -466,10 +463,6 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     if (!this.#containers.delete(id)) return
     if (withVolumes) await removeUnusedVolumes(this.#components.volumes, definition.ownVolumes)
     container.events.emit('destroy')
-    this.#notifyChange(id)
-  }
-
-  #notifyChange(id: string): void {
-    for (const listener of this.#listeners) listener(id)
+    this.#listeners.notify(id)
   }
 }

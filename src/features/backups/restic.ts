@@ -4,6 +4,7 @@
  */
 import { spawn } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
+import { whenAborted } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { truncate } from '../../base/wording.ts'
 import type { RepositoryLocation, ResticSettings } from '../../formats/restic-settings.ts'
@@ -108,8 +109,7 @@ export async function runRestic(
     const timer = clock.after(STOP_GRACE_MS, () => child.kill('SIGKILL'))
     child.once('close', () => timer.cancel())
   }
-  signal.addEventListener('abort', stop, { once: true })
-  files.defer(() => signal.removeEventListener('abort', stop))
+  files.use(whenAborted(signal, stop))
   let [output, errors] = ['', '']
   child.stdout.setEncoding('utf8').on('data', (chunk: string) => {
     if (more.discardsOutput !== true) output += chunk

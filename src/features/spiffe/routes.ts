@@ -19,7 +19,7 @@ import {
 } from '../../store/spiffe-authority.ts'
 import type { AuthorityRoot, IdentityAuthority } from '../../store/tables/identity-authority.ts'
 import type { StoreView } from '../../store/view.ts'
-import { waitUntil } from '../../store/wait-until.ts'
+import { untilStore } from '../../store/until-store.ts'
 import { requireManager, requireWriter } from '../../api/access/manager.ts'
 import { decode } from '../../http/decode.ts'
 import { json, type JsonReply } from '../../http/reply.ts'
@@ -133,7 +133,7 @@ async function update(
   const lifetimeMs = Lifetime === undefined ? undefined : Math.round(Lifetime / NS_PER_MS)
   await change(() => updateIdentitySettings(store, { trustDomain: TrustDomain, lifetimeMs }))
   const { clock } = components
-  await waitUntil({ store, clock }, CREATION_TIMEOUT_MS, () => hasRoots(readAuthority(store)))
+  await untilStore({ store, clock }, CREATION_TIMEOUT_MS, () => hasRoots(readAuthority(store)))
   return await show(components)
 }
 

@@ -1,4 +1,5 @@
 /** Starts traces on a swarm member, and serves those that other managers start. */
+import { whenAborted } from '../../base/deadline.ts'
 import type { TraceRecord, TraceTarget } from './api-types.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Duplex, Mesh } from '../../mesh/interfaces.ts'
@@ -75,12 +76,6 @@ export class MemberTracer {
       for (const frame of frames.push(chunk)) yield decodeReport(frame)
     }
   }
-}
-
-function whenAborted(signal: AbortSignal, listener: () => void): Disposable {
-  if (signal.aborted) listener()
-  signal.addEventListener('abort', listener, { once: true })
-  return { [Symbol.dispose]: () => signal.removeEventListener('abort', listener) }
 }
 
 function whyUntraceable({ isolation, enforcedLimits }: Executor): string | undefined {

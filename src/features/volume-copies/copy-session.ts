@@ -1,5 +1,6 @@
 /** Runs the steps of one side of a copy in the background, while a manager polls for the result. */
 import type { Clock } from '../../base/clock.ts'
+import { within } from '../../base/deadline.ts'
 import { SwarmError, isSwarmError, hasErrno } from '../../base/errors.ts'
 import type { Message, Step, StepContext } from './messages.ts'
 
@@ -44,10 +45,7 @@ export class CopySession implements AsyncDisposable {
   async poll(): Promise<Message<'status'>> {
     const step = this.#step
     if (step === undefined) throw new SwarmError('FAILED_PRECONDITION', 'copy: it has not started')
-    const timeout = Promise.withResolvers<void>()
-    const timer = this.#clock.after(POLL_MS, timeout.resolve)
-    await Promise.race([step.ended, timeout.promise])
-    timer.cancel()
+    await within(this.#clock, POLL_MS, step.ended)
     const { outcome, progress } = step
     if (outcome?.status !== 'rejected')
       return { isDone: outcome !== undefined, progress, result: outcome?.value ?? null }

@@ -18,6 +18,7 @@
 import { closeSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { SwarmError, errorText } from '../../base/errors.ts'
+import { Listeners } from '../../base/listeners.ts'
 import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import type { Native, NativeLoad } from '../addon.ts'
@@ -97,7 +98,9 @@ export class Keeper {
   readonly #deadlines = new Map<string, ProcessDeadline>()
   /** The last `witness` command, to replay to a new keeper. */
   #witness: { readonly command: string; readonly hasTasks: boolean } | undefined
-  readonly #problemListeners = new Set<() => void>()
+  readonly #problemListeners = new Listeners()
+  /** Calls `listener` when `deadlineProblem` may have changed. The result unsubscribes. */
+  readonly onDeadlineProblem = this.#problemListeners.subscribe
   #state: 'connected' | 'lost' | 'closed' = 'connected'
   /** Why the keeper is not working, if it is unresponsive or could not be restarted. */
   #failure: string | undefined
@@ -202,12 +205,6 @@ export class Keeper {
     return this.#failure
   }
 
-  /** Calls `listener` when `deadlineProblem` may have changed. The result unsubscribes. */
-  onDeadlineProblem(listener: () => void): () => void {
-    this.#problemListeners.add(listener)
-    return () => this.#problemListeners.delete(listener)
-  }
-
   /**
    * Sets a task's deadline, and resolves once the keeper has accepted it. That takes indefinitely
    * long if the keeper is frozen.
@@ -304,13 +301,13 @@ export class Keeper {
       }
     })
     await Promise.all(replayed)
-    for (const listener of this.#problemListeners) listener()
+    this.#problemListeners.notify()
   }
 
   #setFailure(failure: string | undefined): void {
     if (failure === this.#failure) return
     this.#failure = failure
-    for (const listener of this.#problemListeners) listener()
+    this.#problemListeners.notify()
   }
 
   #renew(prefix: Prefix): void {

@@ -16,6 +16,8 @@
  *   after the next pass.
  */
 import { SwarmError } from '../../base/errors.ts'
+import { Listeners } from '../../base/listeners.ts'
+import { waitUntil } from '../../base/wait-until.ts'
 import type { StoreView } from '../../store/view.ts'
 
 /** Reports which store index has been applied to the kernel. */
@@ -29,16 +31,10 @@ export interface AppliedProgress {
   waitForIndex(index: number, options: { readonly signal: AbortSignal }): Promise<void>
 }
 
-interface Waiter {
-  readonly index: number
-  readonly resolve: () => void
-  readonly reject: (reason: Error) => void
-}
-
 /** Tracks one reconciler's progress. The reconciler reports each change and each pass. */
 export class Progress implements AppliedProgress {
   readonly #store: Pick<StoreView, 'index' | 'waitForIndex'>
-  readonly #waiters = new Set<Waiter>()
+  readonly #passes = new Listeners()
   #status: 'idle' | 'dirty' | 'working' | 'stopped' = 'dirty'
   /** The index to report while not idle. */
   #doneIndex = 0
@@ -81,38 +77,21 @@ export class Progress implements AppliedProgress {
     const dirtyIndex = this.#dirtyIndex
     this.#status = dirtyIndex === undefined ? 'idle' : 'dirty'
     this.#doneIndex = Math.max(this.#doneIndex, Math.min(this.#startIndex, dirtyIndex ?? Infinity))
-    for (const waiter of this.#waiters) if (waiter.index <= this.index) waiter.resolve()
+    this.#passes.notify()
   }
 
   /** Marks the reconciler as stopped and rejects all waiters. */
   stop(): void {
     this.#status = 'stopped'
-    for (const waiter of this.#waiters) waiter.reject(stoppedError())
+    this.#passes.notify()
   }
 
   async waitForIndex(index: number, options: { readonly signal: AbortSignal }): Promise<void> {
     const { signal } = options
     await this.#store.waitForIndex(index, { signal })
+    const isOver = (): boolean => this.#status === 'stopped' || index <= this.index
+    if (!isOver()) await waitUntil(isOver, { sources: [this.#passes.subscribe], signal })
     if (this.#status === 'stopped') throw stoppedError()
-    if (index > this.index) await this.#wait(index, signal)
-  }
-
-  #wait(index: number, signal: AbortSignal): Promise<void> {
-    if (signal.aborted) return Promise.reject(signal.reason as Error)
-    return new Promise((resolve, reject) => {
-      const cleanUp = (): void => {
-        signal.removeEventListener('abort', onAbort)
-        this.#waiters.delete(waiter)
-      }
-      const waiter = {
-        index,
-        resolve: () => (cleanUp(), resolve()),
-        reject: (reason: Error) => (cleanUp(), reject(reason)),
-      }
-      const onAbort = (): void => waiter.reject(signal.reason as Error)
-      signal.addEventListener('abort', onAbort, { once: true })
-      this.#waiters.add(waiter)
-    })
   }
 }
 

@@ -2,7 +2,8 @@
  * Drains the connections that this process proxies when the process stops. They get a grace period
  * to finish, and any that remain are closed. Connections that the kernel forwards are unaffected.
  */
-import { delay, type Clock } from '../../base/clock.ts'
+import type { Clock } from '../../base/clock.ts'
+import { within } from '../../base/deadline.ts'
 
 /** The outcome of draining. */
 export interface DrainResult {
@@ -19,11 +20,6 @@ export async function drainConnections(
   connections: { count(): number; ended(): Promise<unknown> },
 ): Promise<DrainResult> {
   const open = connections.count()
-  const ended = new AbortController()
-  const deadline = delay(clock, timeoutMs, ended.signal).catch((error: unknown) => {
-    if (!ended.signal.aborted) throw error
-  })
-  await Promise.race([connections.ended(), deadline])
-  ended.abort()
+  await within(clock, timeoutMs, connections.ended())
   return { open, cut: connections.count() }
 }

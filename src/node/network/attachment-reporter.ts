@@ -9,6 +9,7 @@
  * Invariant: each container has at most one change in progress.
  */
 import { isDeepStrictEqual } from 'node:util'
+import { within } from '../../base/deadline.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { formatIpv4, ipv4Number } from '../../base/ipv4.ts'
 import { isSwarmEndpoint, type JoiningContainer } from '../../network/local/local-network.ts'
@@ -91,16 +92,13 @@ export class AttachmentReporter {
    */
   async report(containerId: string): Promise<void> {
     if (this.#pendingUpdate(containerId) === undefined) return
-    const timeout = Promise.withResolvers<void>()
-    const timer = this.#components.clock.after(REPORT_WAIT_MS, timeout.resolve)
     const sent = this.#sendUpdate(containerId).catch((error: unknown) => {
       this.#loop.wake()
       if (!isSwarmError(error)) throw error
       const fields = { container: containerId, err: error }
       this.#components.log.debug(fields, 'cannot report container networks yet')
     })
-    await Promise.race([sent, timeout.promise])
-    timer.cancel()
+    await within(this.#components.clock, REPORT_WAIT_MS, sent)
   }
 
   async #claim(container: JoiningContainer): Promise<void> {

@@ -10,6 +10,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { damagedFileError } from '../../base/damaged-file.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { readJsonFile } from '../../base/json-file.ts'
+import { Listeners } from '../../base/listeners.ts'
 import { isAlive } from '../../host/process-identity.ts'
 import { isRecord } from '../../store/plain-value.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
@@ -71,7 +72,9 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
   readonly #offered: readonly AddedRuntime[]
   /** Runtimes that are no longer offered, but still have tasks. */
   readonly #retired: AddedRuntime[] = []
-  readonly #listeners = new Set<() => void>()
+  readonly #listeners = new Listeners()
+  /** Calls `listener` when a description may have changed. Returns a function that unsubscribes. */
+  readonly onChange = this.#listeners.subscribe
   readonly #pauseWatches = new Set<{ readonly directory: string; wasPaused: boolean }>()
 
   constructor(components: RuntimesComponents, options: RuntimeOptions) {
@@ -80,7 +83,7 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
     this.#defaultName = defaultName
     this.#offered = [...added, WASM].map((definition) => this.#create(definition))
     const probeDirectory = join(components.dataDirectory, PROBES_DIRECTORY, USERNS_PROBE)
-    const onChange = (): void => this.#notify()
+    const onChange = (): void => this.#listeners.notify()
     this.remapping = new Remapping({ ...components, probeDirectory, onChange }, remap)
     this.cdi = new CdiDevices(cdiDirectories)
   }
@@ -127,12 +130,6 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
       ...(this.#defaultName === undefined ? {} : { defaultRuntime: this.#defaultName }),
       ...this.remapping.describe(),
     }
-  }
-
-  /** Calls `listener` when a description may have changed. Returns a function that unsubscribes. */
-  onChange(listener: () => void): () => void {
-    this.#listeners.add(listener)
-    return () => this.#listeners.delete(listener)
   }
 
   /** Whether the node has a runtime of this name, working or not. */
@@ -327,12 +324,8 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
     return retired
   }
 
-  #notify(): void {
-    for (const listener of this.#listeners) listener()
-  }
-
   #create(definition: RuntimeDefinition): AddedRuntime {
-    const onChange = (): void => this.#notify()
+    const onChange = (): void => this.#listeners.notify()
     const remove = (directory: string): Promise<void> => this.remove(directory)
     return new AddedRuntime({ ...this.#components, remove, onChange }, definition)
   }

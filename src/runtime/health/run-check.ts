@@ -11,6 +11,7 @@ import type { Readable } from 'node:stream'
 import { finished } from 'node:stream/promises'
 import { setImmediate } from 'node:timers/promises'
 import type { Clock } from '../../base/clock.ts'
+import { whenAborted, within } from '../../base/deadline.ts'
 import { errorText } from '../../base/errors.ts'
 import type { CheckResult } from '../task-plan.ts'
 import { killGroup, killOrphanedGroup } from '../../host/process-identity.ts'
@@ -82,7 +83,8 @@ export async function superviseCheck(
     const { exitCode, startError } = await exited
     // If the event loop stalled, the timer fires before the buffered output has been read, so yield
     // once more to read it.
-    if (!(await settlesWithin(clock, output.closed, DRAIN_MS))) await setImmediate()
+    const closed = output.closed.then(() => true)
+    if (!(await within(clock, DRAIN_MS, closed))) await setImmediate()
     kill(true)
     await limits.sweep?.()
     output.close()
@@ -90,7 +92,7 @@ export async function superviseCheck(
   }
   kill(hasExited())
   await limits.sweep?.()
-  await settlesWithin(clock, exited, KILL_WAIT_MS)
+  await within(clock, KILL_WAIT_MS, exited)
   output.close()
   return { exitCode: undefined, output: output.text(reason), hasExited }
 }
@@ -116,34 +118,14 @@ async function waitForExitOrAbort(
   { timeoutMs, signal }: CheckLimits,
 ): Promise<string | undefined> {
   const interrupted = Promise.withResolvers<string>()
-  const cancel = (): void => interrupted.resolve('withdrawn')
-  if (signal.aborted) cancel()
-  signal.addEventListener('abort', cancel, { once: true })
+  using held = new DisposableStack()
+  held.use(whenAborted(signal, () => interrupted.resolve('withdrawn')))
   const timer = clock.after(timeoutMs, () => {
     const limit = timeoutMs < 1000 ? `${timeoutMs}ms` : `${timeoutMs / 1000}s`
     interrupted.resolve(`Health check exceeded timeout (${limit})`)
   })
-  try {
-    return await Promise.race([exited.then(() => undefined), interrupted.promise])
-  } finally {
-    timer.cancel()
-    signal.removeEventListener('abort', cancel)
-  }
-}
-
-/** Whether `promise` settles within `limitMs`. */
-async function settlesWithin(
-  clock: Clock,
-  promise: Promise<unknown>,
-  limitMs: number,
-): Promise<boolean> {
-  const timedOut = Promise.withResolvers<boolean>()
-  const timer = clock.after(limitMs, () => timedOut.resolve(false))
-  try {
-    return await Promise.race([promise.then(() => true), timedOut.promise])
-  } finally {
-    timer.cancel()
-  }
+  held.defer(() => timer.cancel())
+  return await Promise.race([exited.then(() => undefined), interrupted.promise])
 }
 
 /** Collects the first bytes of stdout and stderr in order of arrival. */

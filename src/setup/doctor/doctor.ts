@@ -3,6 +3,7 @@
  * needs no daemon and makes no permanent changes. Checks are independent: if one cannot run, it
  * reports that and the rest continue.
  */
+import { within } from '../../base/deadline.ts'
 import { errorText } from '../../base/errors.ts'
 import { systemClock, type Clock } from '../../base/clock.ts'
 import { withRequiredPrograms } from '../../host/carried/provide.ts'
@@ -58,12 +59,6 @@ export { worstLevel }
 export type { Finding }
 
 async function runCheck(check: Check, clock: Clock): Promise<readonly Finding[]> {
-  const timeout = Promise.withResolvers<readonly Finding[]>()
-  const timer = clock.after(CHECK_TIMEOUT_MS, () =>
-    timeout.resolve([
-      fail(check.name, 'the check timed out after 20 s', 'check the kernel log (dmesg)'),
-    ]),
-  )
   const run = async (): Promise<readonly Finding[]> => {
     try {
       const found = await check.run()
@@ -74,9 +69,7 @@ async function runCheck(check: Check, clock: Clock): Promise<readonly Finding[]>
       return [warn(check.name, `could not check: ${errorText(error)}`, advice)]
     }
   }
-  try {
-    return await Promise.race([run(), timeout.promise])
-  } finally {
-    timer.cancel()
-  }
+  const findings = await within(clock, CHECK_TIMEOUT_MS, run())
+  const advice = 'check the kernel log (dmesg)'
+  return findings ?? [fail(check.name, 'the check timed out after 20 s', advice)]
 }

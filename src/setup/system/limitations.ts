@@ -1,5 +1,6 @@
 /** Collects this node's limitations for its description, from which the swarm learns of them. */
 import { isDeepStrictEqual } from 'node:util'
+import { Listeners } from '../../base/listeners.ts'
 import { truncate } from '../../base/wording.ts'
 import type { Runtimes } from '../../runtime/classes/runtimes.ts'
 import type { CgroupInfo } from '../../runtime/oci/cgroup-info.ts'
@@ -14,7 +15,8 @@ const TEXT_LENGTH_MAX = 600
 export class NodeLimitations implements LimitationReporter {
   readonly #byTopic = new Map<string, Limitation>()
   readonly #polled: (() => Limitation | undefined)[] = []
-  readonly #listeners = new Set<() => void>()
+  readonly #listeners = new Listeners()
+  readonly onChange = this.#listeners.subscribe
   readonly #journal = new JournalCheck()
   readonly #cgroups: CgroupInfo
 
@@ -26,18 +28,12 @@ export class NodeLimitations implements LimitationReporter {
     if (isDeepStrictEqual(this.#byTopic.get(topic), limitation)) return
     if (limitation === undefined) this.#byTopic.delete(topic)
     else this.#byTopic.set(topic, limitation)
-    for (const listener of this.#listeners) listener()
+    this.#listeners.notify()
   }
 
   /** Adds a source that announces no changes. It is read whenever the node describes itself. */
   poll(read: () => Limitation | undefined): void {
     this.#polled.push(read)
-  }
-
-  /** Returns a function that unsubscribes `listener`. */
-  onChange(listener: () => void): () => void {
-    this.#listeners.add(listener)
-    return () => this.#listeners.delete(listener)
   }
 
   /** Lists the reported limitations, followed by those of the runtimes. */

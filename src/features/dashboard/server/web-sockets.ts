@@ -3,6 +3,7 @@ import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { WebSocketServer, type WebSocket } from 'ws'
 import type { Clock } from '../../../base/clock.ts'
+import { rejectOnAbort } from '../../../base/deadline.ts'
 import { SwarmError } from '../../../base/errors.ts'
 
 const PROTOCOL = 'skein'
@@ -89,10 +90,8 @@ export class Channel {
     for await (const chunk of chunks) {
       signal.throwIfAborted()
       const sent = Promise.withResolvers<void>()
-      const onAbort = (): void => sent.reject(signal.reason)
-      signal.addEventListener('abort', onAbort)
       this.socket.send(chunk, (error) => (error ? sent.reject(disconnected()) : sent.resolve()))
-      await sent.promise.finally(() => signal.removeEventListener('abort', onAbort))
+      await rejectOnAbort(signal, sent.promise)
     }
   }
 

@@ -4,7 +4,7 @@ import { SwarmError, isSwarmError } from '../../../base/errors.ts'
 import type { Mesh } from '../../../mesh/interfaces.ts'
 import { readAuthority } from '../../../store/spiffe-authority.ts'
 import type { StoreView } from '../../../store/view.ts'
-import { waitUntil } from '../../../store/wait-until.ts'
+import { untilStore } from '../../../store/until-store.ts'
 import { isIssuedBy, readTrustBundle } from '../trust-bundle.ts'
 import { JWT_METHOD, X509_METHOD } from '../methods.ts'
 import type { JwtResponse, JwtRequest, X509Response, X509Request } from '../methods.ts'
@@ -40,7 +40,7 @@ export class AuthorityClient {
   async x509(request: X509Request, signal?: AbortSignal): Promise<X509Response> {
     const { store } = this.#components
     const { version, ...response } = await this.#ask(X509_METHOD, request, signal)
-    await waitUntil(this.#components, CATCH_UP_MS, () => store.index >= version)
+    await untilStore(this.#components, CATCH_UP_MS, () => store.index >= version)
     const { roots = [] } = readTrustBundle(store) ?? {}
     if (roots.some((root) => isIssuedBy(response.certificate, root))) return response
     const message = "identity: the new certificate's root is not in this node's trust bundle"

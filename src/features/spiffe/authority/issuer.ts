@@ -18,7 +18,7 @@ import { noDataKeyError } from '../../../store/tables/manager-keys.ts'
 import { CONTENT } from '../../../store/tables/secrets.ts'
 import { isTerminal, type Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
-import { waitUntil } from '../../../store/wait-until.ts'
+import { untilStore } from '../../../store/until-store.ts'
 import { findActiveTask, isStopping } from '../active-task.ts'
 import { TOKEN_LIFETIME_MS, RootKeys } from './root-keys.ts'
 import { SigningTime } from './signing-time.ts'
@@ -115,7 +115,7 @@ export class Issuer {
         ? found
         : undefined
     }
-    await waitUntil(this.#components, CATCH_UP_MS, () => {
+    await untilStore(this.#components, CATCH_UP_MS, () => {
       return Boolean(store.get('tasks', taskId)?.nodeId) && currentAuthority() !== undefined
     })
     const named = store.get('tasks', taskId)
