@@ -65,7 +65,7 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
   'control/model/update-settings.ts': ['UpdateConfig', 'RollbackConfig'].map(
     (field) => `service.${field}`,
   ),
-  'control/model/platforms.ts': [`${TASK}.Placement.Platforms`],
+  'control/model/eligible-nodes.ts': [`${TASK}.Placement.Platforms`],
   'control/scheduler/filters.ts': [
     `${TASK}.Placement.MaxReplicas`,
     `${TASK}.Placement.Constraints`,

@@ -1,6 +1,6 @@
 /** Finds the images that a service needs, that no registry has, and that at most one node has. */
 import { nameList, shellWord } from '../../base/wording.ts'
-import { meetsPlatforms } from '../../control/model/platforms.ts'
+import { meetsPlatforms } from '../../control/model/eligible-nodes.ts'
 import { registryHost } from '../../formats/image-registry.ts'
 import { OFFLINE_ADVICE } from '../../formats/missing-image.ts'
 import type { ImagePullPolicy } from '../../image/interfaces.ts'

@@ -18,9 +18,8 @@ import { pinAdvice, volumeLabelWarnings } from '../../control/volumes/volume-lab
 import { earlierVersionWarnings } from '../../control/commands/file-references.ts'
 import { limitationWarnings } from '../../control/commands/limitations.ts'
 import { localityWarnings } from '../../control/commands/locality-warnings.ts'
-import { networkWarnings } from '../../control/commands/network-warnings.ts'
+import { networkWarnings, sctpWarnings } from '../../control/commands/network-warnings.ts'
 import { portAddressWarnings } from '../../control/commands/port-addresses.ts'
-import { sctpWarnings } from '../../control/commands/sctp-ports.ts'
 import {
   assertValidTemplates,
   nodeLabelWarnings,

@@ -4,10 +4,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
+import { defined } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
-import { scaleService } from '../../control/commands/commands.ts'
+import { updateService } from '../../control/commands/commands.ts'
 import { createWebhook, webhookUrl } from '../../control/commands/webhook-commands.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import { nodeKey, type NodeKey } from '../../identity/node-key.ts'
@@ -510,7 +511,12 @@ test('a promoted manager cannot erase an environment that it cannot read yet', a
   swarm.write(createWeb(ENV))
   setRole(swarm, 'c', 'manager')
   const scale = (): readonly Action[] => {
-    const actions = scaleService(swarm.view('c'), { id: 'web', replicas: 2, at: '' })
+    const { spec: stored, specVersion: version } = defined(
+      swarm.view('c').get('services', 'web'),
+      'web',
+    )
+    const spec = { ...stored, Mode: { Replicated: { Replicas: 2 } } }
+    const actions = updateService(swarm.view('c'), { id: 'web', version, spec, at: '' })
     return swarm.sealedSpecs('c').sealed(actions)
   }
   t.throws(scale, { code: 'UNAVAILABLE', message: /has not received the swarm's data key/ })

@@ -5,12 +5,14 @@
  * (`mode=host`). The behaviour follows SwarmKit's `manager/allocator/networkallocator` and
  * `controlapi/network.go`.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, preconditionError } from '../../base/errors.ts'
 import { features, requiredRelease } from '../../store/features.ts'
 import type { NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
+import { updateAction } from '../model/entry-size.ts'
+import { networkError } from '../model/spec-errors.ts'
 import { driverOf, activeNetworks } from './networks.ts'
 
 /** Docker's name for the default ingress network. */
@@ -47,8 +49,7 @@ export function assertValidIngress(store: StoreView, spec: NetworkSpec): void {
     throw new SwarmError('ALREADY_EXISTS', `ingress network (${existingId}) is already present`)
   }
   if (driverOf({ spec }) === 'overlay' && spec.Attachable !== true && spec.Internal !== true) return
-  const reason = 'an ingress network must be an overlay, not attachable or internal'
-  throw new SwarmError('INVALID_ARGUMENT', `network ${spec.Name}: ${reason}`)
+  throw networkError(spec, 'an ingress network must be an overlay, not attachable or internal')
 }
 
 /**
@@ -59,7 +60,7 @@ export function assertIngressUnused(store: StoreView): void {
   const dependent = store.list('services').find(({ spec }) => needsIngress(spec))
   if (dependent === undefined) return
   const message = `ingress network cannot be removed because service ${dependent.id} depends on it`
-  throw new SwarmError('FAILED_PRECONDITION', message)
+  throw preconditionError(message)
 }
 
 /**
@@ -72,10 +73,7 @@ export function removeDefaultIngress(store: StoreView): Action[] {
   assertIngressUnused(store)
   if (!features(store).removableIngress) {
     const release = `Skein ${requiredRelease('removableIngress')}`
-    const message = `the ingress network cannot be removed until all nodes run ${release}`
-    throw new SwarmError('FAILED_PRECONDITION', message)
+    throw preconditionError(`the ingress network cannot be removed until all nodes run ${release}`)
   }
-  const { meta, ...draft } = cluster
-  const object = { ...draft, hasLostIngress: true }
-  return [{ type: 'update', table: 'cluster', object, version: meta.version }]
+  return [updateAction('cluster', { ...cluster, hasLostIngress: true })]
 }

@@ -2,7 +2,7 @@
  * Runs the checks of a network's address range that are possible on a manager. Conflicts with a
  * node's host networks are reported by that node when it sets up the network (`skein info`).
  */
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument } from '../../base/errors.ts'
 import {
   type Ipv4Range,
   isInRange,
@@ -13,6 +13,7 @@ import {
 } from '../../base/ipv4.ts'
 import type { IpamConfig, NetworkSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
+import { networkError } from '../model/spec-errors.ts'
 import { driverOf, assignsTaskAddresses, usedRanges } from './networks.ts'
 
 /** Shortest and longest prefix of a network's range. */
@@ -37,35 +38,34 @@ export function assertValidRange(store: StoreView, spec: NetworkSpec): void {
   const ipv6 = configs.find(({ Subnet: subnet }) => subnet?.includes(':'))
   if (ipv6 !== undefined) {
     const detail = 'IPv6 addresses are derived from IPv4 ones; use --ipv6 without a subnet'
-    const message = `network ${spec.Name}: invalid subnet ${ipv6.Subnet}: ${detail}`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw networkError(spec, `invalid subnet ${ipv6.Subnet}: ${detail}`)
   }
   if (configs.length > 1) {
-    const message = `network ${spec.Name}: more than one subnet is not supported`
-    throw new SwarmError('UNIMPLEMENTED', message)
+    throw networkError(spec, 'more than one subnet is not supported', 'UNIMPLEMENTED')
   }
-  const config = configs[0]
-  if (config === undefined) return
+  for (const config of configs) assertValidConfig(store, spec, config)
+}
+
+function assertValidConfig(store: StoreView, spec: NetworkSpec, config: IpamConfig): void {
   const { Subnet: subnet = '' } = config
   if (subnet === '') {
-    assertNoSubnetOptions(spec, config)
-    return
+    const { IPRange: ipRange, Gateway: gateway, AuxiliaryAddresses: reserved = {} } = config
+    if (!ipRange && !gateway && Object.keys(reserved).length === 0) return
+    throw networkError(spec, 'gateway, ip-range and aux-address require a subnet')
   }
   if (driverOf({ spec }) === 'bridge') {
     const reason = "tasks on a bridge network get addresses from their node's subnet"
-    const message = `network ${spec.Name}: a subnet is not supported: ${reason}`
-    throw new SwarmError('UNIMPLEMENTED', message)
+    throw networkError(spec, `a subnet is not supported: ${reason}`, 'UNIMPLEMENTED')
   }
   const range = parseIpv4Range(subnet)
   if (range === undefined || range.prefix < PREFIX_MIN || range.prefix > PREFIX_MAX) {
     const requirement = `must be an IPv4 range from /${PREFIX_MIN} to /${PREFIX_MAX}`
-    const message = `network ${spec.Name}: invalid subnet ${subnet}: ${requirement}`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw networkError(spec, `invalid subnet ${subnet}: ${requirement}`)
   }
-  assertOptionsInSubnet(spec, config, range)
-  assertNotSpecial(spec, range)
-  assertFree(store, spec, range)
-  if (!assignsTaskAddresses({ spec })) assertNoNodeAddress(store, spec, range)
+  const outlier = optionOutside(config, range)
+  if (outlier !== undefined) throw networkError(spec, `${outlier} is not in ${formatCidr(range)}`)
+  const conflict = specialRangeProblem(range) ?? overlapProblem(store, spec, range)
+  if (conflict !== undefined) throw networkError(spec, `subnet ${conflict}`)
 }
 
 /**
@@ -74,15 +74,15 @@ export function assertValidRange(store: StoreView, spec: NetworkSpec): void {
  */
 export function assertValidPools(pools: readonly string[], subnetSize: number): void {
   for (const [index, pool] of pools.entries()) {
-    const problem = poolProblem(pool, { subnetSize, others: pools.slice(0, index) })
-    if (problem === undefined) continue
-    throw new SwarmError('INVALID_ARGUMENT', `address pool ${pool}: ${problem}`)
+    const problem = poolProblem(pool, subnetSize, pools.slice(0, index))
+    if (problem !== undefined) throw invalidArgument(`address pool ${pool}: ${problem}`)
   }
 }
 
 function poolProblem(
   pool: string,
-  { subnetSize, others }: { readonly subnetSize: number; readonly others: readonly string[] },
+  subnetSize: number,
+  others: readonly string[],
 ): string | undefined {
   const range = parseIpv4Range(pool)
   if (range === undefined || range.prefix < PREFIX_MIN) {
@@ -91,78 +91,47 @@ function poolProblem(
   if (range.prefix > subnetSize || subnetSize > PREFIX_MAX) {
     return `cannot be divided into subnets of /${subnetSize}`
   }
-  const overlapping = others.find((other) => {
-    const otherRange = parseIpv4Range(other)
-    return otherRange !== undefined && rangesOverlap(range, otherRange)
-  })
+  const overlapping = others.find((other) => overlaps(range, other))
   return specialRangeProblem(range) ?? (overlapping && `overlaps with ${overlapping}`)
-}
-
-function assertNotSpecial(spec: NetworkSpec, range: Ipv4Range): void {
-  const problem = specialRangeProblem(range)
-  if (problem === undefined) return
-  throw new SwarmError('INVALID_ARGUMENT', `network ${spec.Name}: subnet ${problem}`)
 }
 
 /** Returns an error message if the range overlaps a special-purpose range. */
 function specialRangeProblem(range: Ipv4Range): string | undefined {
-  const found = Object.entries(SPECIAL_RANGES).find(([text]) => {
-    const special = parseIpv4Range(text)
-    return special !== undefined && rangesOverlap(range, special)
-  })
+  const found = Object.entries(SPECIAL_RANGES).find(([text]) => overlaps(range, text))
   return found && `${formatCidr(range)} overlaps the reserved range ${found[0]} (${found[1]})`
 }
 
 /**
- * Rejects a range that contains a node's address. Every node would treat the range as local, which
- * would cut that node off.
+ * Returns why the range cannot be used alongside the other ranges, the address pools and the nodes.
+ * A macvlan or ipvlan network is part of an external network, so only the other ranges matter.
  */
-function assertNoNodeAddress(store: StoreView, spec: NetworkSpec, range: Ipv4Range): void {
-  for (const node of store.list('nodes')) {
-    const { hostname, addresses = [] } = node.description
-    const nodeAddress = [node.advertiseHost, ...addresses].find((address) =>
-      isInRange(parseIpv4(address), range),
-    )
-    if (nodeAddress === undefined) continue
-    const conflict = `${formatCidr(range)} contains ${nodeAddress}, an address of node ${hostname}`
-    throw new SwarmError('INVALID_ARGUMENT', `network ${spec.Name}: subnet ${conflict}`)
+function overlapProblem(store: StoreView, spec: NetworkSpec, range: Ipv4Range): string | undefined {
+  const isExternal = assignsTaskAddresses({ spec })
+  const pools = (store.cluster()?.addressPools ?? []).flatMap((text) => parseIpv4Range(text) ?? [])
+  const used = [...usedRanges(store), ...(isExternal ? [] : pools)]
+  const other = used.find((each) => rangesOverlap(range, each))
+  if (other) return `${formatCidr(range)} overlaps with ${formatCidr(other)}, which is in use`
+  // Every node would treat the range as local, and so cut off a node with an address in it.
+  for (const { advertiseHost, description } of isExternal ? [] : store.list('nodes')) {
+    const { hostname, addresses = [] } = description
+    const address = [advertiseHost, ...addresses].find((each) => isInRange(parseIpv4(each), range))
+    if (address) return `${formatCidr(range)} contains ${address}, an address of node ${hostname}`
   }
+  return undefined
 }
 
-function assertNoSubnetOptions(spec: NetworkSpec, config: IpamConfig): void {
-  const { IPRange: ipRange = '', Gateway: gateway = '', AuxiliaryAddresses: reserved = {} } = config
-  if (ipRange === '' && gateway === '' && Object.keys(reserved).length === 0) return
-  const message = `network ${spec.Name}: gateway, ip-range and aux-address require a subnet`
-  throw new SwarmError('INVALID_ARGUMENT', message)
-}
-
-function assertOptionsInSubnet(spec: NetworkSpec, config: IpamConfig, range: Ipv4Range): void {
-  const reject = (detail: string): never => {
-    const message = `network ${spec.Name}: ${detail} is not in ${formatCidr(range)}`
-    throw new SwarmError('INVALID_ARGUMENT', message)
-  }
+/** Names the first option that is not within the subnet. */
+function optionOutside(config: IpamConfig, range: Ipv4Range): string | undefined {
   const { Gateway: gateway = '', IPRange: ipRange = '', AuxiliaryAddresses: reserved = {} } = config
-  if (gateway !== '' && !isInRange(parseIpv4(gateway), range)) reject(`gateway ${gateway}`)
-  for (const [name, address] of Object.entries(reserved)) {
-    if (!isInRange(parseIpv4(address), range)) reject(`aux-address ${name}=${address}`)
-  }
-  if (ipRange === '') return
+  if (gateway !== '' && !isInRange(parseIpv4(gateway), range)) return `gateway ${gateway}`
+  for (const [name, address] of Object.entries(reserved))
+    if (!isInRange(parseIpv4(address), range)) return `aux-address ${name}=${address}`
   const inner = parseIpv4Range(ipRange)
-  if (!isInRange(inner?.base, range) || (inner?.size ?? 0) > range.size)
-    reject(`ip-range ${ipRange}`)
+  const isInside = isInRange(inner?.base, range) && (inner?.size ?? 0) <= range.size
+  return ipRange === '' || isInside ? undefined : `ip-range ${ipRange}`
 }
 
-/**
- * Rejects a range that overlaps another range in use or the swarm's address pools. A macvlan or
- * ipvlan network is part of an external network, so it may overlap the pools.
- */
-function assertFree(store: StoreView, spec: NetworkSpec, range: Ipv4Range): void {
-  const { addressPools = [] } = store.cluster() ?? {}
-  const pools = addressPools.flatMap((text) => parseIpv4Range(text) ?? [])
-  const used = [...usedRanges(store), ...(assignsTaskAddresses({ spec }) ? [] : pools)]
-  const overlapping = used.find((other) => rangesOverlap(range, other))
-  if (overlapping === undefined) return
-  const conflict = `${formatCidr(range)} overlaps with ${formatCidr(overlapping)}, which is in use`
-  const message = `network ${spec.Name}: subnet ${conflict}`
-  throw new SwarmError('INVALID_ARGUMENT', message)
+function overlaps(range: Ipv4Range, text: string): boolean {
+  const other = parseIpv4Range(text)
+  return other !== undefined && rangesOverlap(range, other)
 }

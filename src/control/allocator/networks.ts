@@ -34,9 +34,7 @@ export function usesHostOrNone(attachments: readonly NetworkAttachment[] | undef
 
 /** Returns the driver's name. The default is `overlay`, as in Docker Swarm. */
 export function driverOf(network: Pick<Network, 'spec'>): string {
-  return network.spec.Driver === undefined || network.spec.Driver === ''
-    ? 'overlay'
-    : network.spec.Driver
+  return network.spec.Driver || 'overlay'
 }
 
 /** Whether services have virtual addresses on the network. */
@@ -133,15 +131,9 @@ export function allocateNetworks(plan: Plan): void {
 
 /** Returns the ranges of all nodes and networks, in ascending order. */
 export function usedRanges(store: Pick<StoreView, 'list'>): Ipv4Range[] {
-  const subnets = [
-    ...store.list('nodes').map((node) => node.subnet),
-    ...store.list('networks').map((network) => network.subnet),
-  ]
-  const ranges = subnets.flatMap((text) => {
-    const range = text === undefined ? undefined : parseIpv4Range(text)
-    return range === undefined ? [] : [range]
-  })
-  return ranges.toSorted((a, b) => a.base - b.base)
+  return [...store.list('nodes'), ...store.list('networks')]
+    .flatMap(({ subnet = '' }) => parseIpv4Range(subnet) ?? [])
+    .toSorted((a, b) => a.base - b.base)
 }
 
 /**

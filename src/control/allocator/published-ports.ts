@@ -9,12 +9,12 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { at } from '../../base/assert.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument } from '../../base/errors.ts'
 import { RESOLVER_PORT } from '../../base/resolver-port.ts'
 import { features } from '../../store/features.ts'
 import { addressesOf, labelEntries } from '../../store/specs/published-addresses.ts'
 import { portKey, type AllocatedPort, type Service } from '../../store/tables/services.ts'
-import type { PortConfig, ServiceSpec } from '../../store/specs/spec.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 import { NO_INGRESS_TEXT, hasDefaultIngress, needsIngress, customIngress } from './ingress.ts'
 import type { Plan } from '../plan/plan.ts'
@@ -27,17 +27,13 @@ const DYNAMIC_PORT_LAST = 32_767
 type RequestedPort = AllocatedPort
 
 function requestedPorts(spec: ServiceSpec): RequestedPort[] {
-  return (spec.EndpointSpec?.Ports ?? []).map(toRequestedPort)
-}
-
-function toRequestedPort(port: PortConfig): RequestedPort {
-  return {
+  return (spec.EndpointSpec?.Ports ?? []).map((port) => ({
     ...(port.Name ? { name: port.Name } : {}),
     protocol: port.Protocol ?? 'tcp',
     targetPort: port.TargetPort,
     publishedPort: port.PublishedPort ?? 0,
     publishMode: port.PublishMode ?? 'ingress',
-  }
+  }))
 }
 
 /** Default UDP port of the overlay's tunnels on every node. */
@@ -54,13 +50,13 @@ export function assertPortsFree(store: StoreView, spec: ServiceSpec, serviceId?:
     const others = store
       .find('services', 'port', portKey(port))
       .filter(({ id }) => id !== serviceId)
-    const conflict = findConflict([port], others)
+    const conflict = findConflict(port, others, portsOf)
     if (conflict === undefined) continue
     const hasAddresses = [spec, ...others.map((other) => other.spec)].some(
       ({ Labels }) => labelEntries(Labels).length > 0,
     )
     const note = hasAddresses ? '; services cannot share a port, even on different addresses' : ''
-    throw new SwarmError('INVALID_ARGUMENT', `${conflict}${note}`)
+    throw invalidArgument(`${conflict}${note}`)
   }
 }
 
@@ -79,46 +75,33 @@ function assertNotSwarmPort(store: StoreView, spec: ServiceSpec): void {
     const owner = node ? `node ${node.description.hostname}` : swarmPorts.get(portKey(port))
     if (owner === undefined) continue
     const problem = `port '${port.publishedPort}' is already in use by the swarm itself`
-    throw new SwarmError('INVALID_ARGUMENT', `${problem}, for ${owner}`)
+    throw invalidArgument(`${problem}, for ${owner}`)
   }
 }
 
 function assertNoDuplicates(spec: ServiceSpec): void {
-  const seen = new Set<string>()
-  for (const port of requestedPorts(spec)) {
-    if (port.publishedPort === 0) continue
-    const key = `${port.publishMode}/${portKey(port)}`
-    if (seen.has(key)) {
-      throw new SwarmError('INVALID_ARGUMENT', 'EndpointSpec: duplicate published ports provided')
-    }
-    seen.add(key)
-  }
+  const numbered = requestedPorts(spec).filter((port) => port.publishedPort !== 0)
+  if (
+    new Set(numbered.map((port) => `${port.publishMode}/${portKey(port)}`)).size < numbered.length
+  )
+    throw invalidArgument('EndpointSpec: duplicate published ports provided')
 }
 
-/** Returns Docker's error message for the first of `ports` that one of `others` uses. */
+/** Returns Docker's error message if one of `others` uses the port, according to `usedBy`. */
 function findConflict(
-  ports: readonly RequestedPort[],
+  port: RequestedPort,
   others: readonly Service[],
+  usedBy: (service: Service) => readonly AllocatedPort[],
 ): string | undefined {
-  for (const port of ports) {
-    if (port.publishedPort === 0) continue
-    for (const other of others) {
-      const mode = conflictMode(port, portsOf(other))
-      if (mode !== undefined) {
-        return (
-          `port '${port.publishedPort}' is already in use by service ` +
-          `'${other.spec.Name}' (${other.id}) as ${mode}`
-        )
-      }
-    }
+  for (const other of port.publishedPort === 0 ? [] : others) {
+    const matching = usedBy(other).filter((used) => portKey(used) === portKey(port))
+    const isIngress = matching.some(({ publishMode }) => publishMode === 'ingress')
+    if (!isIngress && (port.publishMode !== 'ingress' || matching.length === 0)) continue
+    return (
+      `port '${port.publishedPort}' is already in use by service '${other.spec.Name}' ` +
+      `(${other.id}) as ${isIngress ? 'an ingress port' : 'a host-published port'}`
+    )
   }
-  return undefined
-}
-
-function conflictMode(port: RequestedPort, used: readonly AllocatedPort[]): string | undefined {
-  const matching = used.filter((other) => portKey(other) === portKey(port))
-  if (matching.some((other) => other.publishMode === 'ingress')) return 'an ingress port'
-  if (port.publishMode === 'ingress' && matching.length > 0) return 'a host-published port'
   return undefined
 }
 
@@ -140,11 +123,7 @@ export function allocatePorts(plan: Plan, service: Service): readonly AllocatedP
   }
   const othersWith = usersOfPort(plan, service)
   for (const port of ports) {
-    const holders = othersWith(port).map((other) => ({
-      ...other,
-      spec: { ...other.spec, EndpointSpec: {} },
-    }))
-    const conflict = findConflict([port], holders)
+    const conflict = findConflict(port, othersWith(port), ({ endpoint }) => endpoint?.ports ?? [])
     if (conflict !== undefined) return conflict
   }
   const own = new Set(ports.map(portKey))

@@ -1,5 +1,5 @@
 /** Decides whether a service can be autoscaled, and what its targets are relative to. */
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { pluralise } from '../../base/wording.ts'
 import { AUTOSCALE_LABEL, parseAutoscalePolicy } from '../../store/specs/autoscale-policy.ts'
 import type { AutoscaleTarget, ScaledResource } from '../../store/specs/autoscale-policy.ts'
@@ -110,7 +110,7 @@ export function autoscaleWarnings(store: StoreView, request: SpecRequest): reado
 /** Refuses a request whose replica count would not be applied. @throws FAILED_PRECONDITION */
 export function assertCountApplies(store: StoreView, request: SpecRequest): void {
   const conflict = countConflict(store, request)
-  if (conflict !== undefined) throw new SwarmError('FAILED_PRECONDITION', conflict)
+  if (conflict !== undefined) throw preconditionError(conflict)
 }
 
 function countConflict(store: StoreView, { next, current }: SpecRequest): string | undefined {

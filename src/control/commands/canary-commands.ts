@@ -1,6 +1,6 @@
 /** How commands begin, continue and end a canary phase (`services/canary-phase.ts`). */
 import { isDeepStrictEqual } from 'node:util'
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { features } from '../../store/features.ts'
 import {
@@ -17,6 +17,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isCanaryNode, unpromotedSpec, isOnCanaryNode } from '../model/canaries.ts'
+import { updateAction } from '../model/entry-size.ts'
 import { promoted } from '../services/canary-phase.ts'
 import { isFailedCanary } from '../slot/canary-slots.ts'
 import { isJob } from '../model/service-mode.ts'
@@ -46,7 +47,7 @@ export function updateFields(store: StoreView, service: Service, next: ServiceSp
     const state = isSameGroup ? canary.state : 'updating'
     return { ...fields, ...withoutUndefined({ updateStatus }), canary: { ...canary, state } }
   }
-  // A promoted spec replaces the rollback target even if it is still being rolled out.
+  // A promoted spec replaces the rollback target even if it is still being deployed.
   const kept = canary !== undefined || updateStatus?.state === 'paused' ? fields : {}
   if (kept.amendsUpdate !== undefined && hasSameTasks(previousSpec, next)) return kept
   return { ...kept, canary: { state: 'updating', sinceIndex: canary?.sinceIndex ?? store.index } }
@@ -71,8 +72,7 @@ function wouldSkipCanaries(store: StoreView, service: Service): boolean {
 /** Refuses such a rollback. @throws FAILED_PRECONDITION */
 export function assertKeepsCanaries(store: StoreView, service: Service): void {
   if (!wouldSkipCanaries(store, service)) return
-  throw new SwarmError(
-    'FAILED_PRECONDITION',
+  throw preconditionError(
     `service "${service.spec.Name}" has already been rolled back, and another rollback would ` +
       'restore the newer version on all nodes without canaries; to retry it, update the service',
   )
@@ -89,8 +89,7 @@ function assertSameSharedSettings(current: ServiceSpec, next: ServiceSpec): void
   const [before, after] = [sharedSettings(current), sharedSettings(next)]
   const changed = after.keys().find((name) => !isDeepStrictEqual(before.get(name), after.get(name)))
   if (changed === undefined) return
-  throw new SwarmError(
-    'FAILED_PRECONDITION',
+  throw preconditionError(
     `service "${next.Name}": a change of its ${changed} affects all of its tasks at once, so it ` +
       `cannot begin with canaries; make that change in an update without the label ${CANARY_LABEL}`,
   )
@@ -111,15 +110,8 @@ function sharedSettings(spec: ServiceSpec): ReadonlyMap<string, unknown> {
   ])
 }
 
-/** @throws INVALID_ARGUMENT */
-export function assertValidCanaries(spec: ServiceSpec, current?: ServiceSpec): void {
-  const problem = canaryProblem(spec, current)
-  if (problem === undefined) return
-  throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
-}
-
 /** Returns why the spec cannot have its constraint. The one that `current` has is accepted. */
-function canaryProblem(spec: ServiceSpec, current?: ServiceSpec): string | undefined {
+export function canaryProblem(spec: ServiceSpec, current?: ServiceSpec): string | undefined {
   const text = canaryConstraint(spec.Labels)
   if (text === undefined || text === canaryConstraint(current?.Labels)) return undefined
   if (isJob(spec)) {
@@ -164,16 +156,15 @@ interface Promotion {
  */
 export function promoteService(store: StoreView, service: Service, request: Promotion): Action[] {
   const { Name: name } = service.spec
-  const refuse = (reason: string): SwarmError =>
-    new SwarmError('FAILED_PRECONDITION', `service "${name}" cannot be promoted: ${reason}`)
+  const refuse = (reason: string): Error =>
+    preconditionError(`service "${name}" cannot be promoted: ${reason}`)
   if (service.canary === undefined) {
     const status = service.updateStatus === undefined ? '' : ` (${service.updateStatus.message})`
     throw refuse(`it has no update that is waiting for promotion${status}`)
   }
   const obstacle = request.force ? undefined : promotionObstacle(store, service, request)
   if (obstacle !== undefined) throw refuse(`${obstacle}; to promote it anyway, use --force`)
-  const { meta, previousSpec: _previousSpec, ...object } = promoted(service, request.at)
-  return [{ type: 'update', table: 'services', object, version: meta.version }]
+  return [updateAction('services', promoted(service, request.at))]
 }
 
 /** The stored state lags behind a crash by one pass, and behind a lost link by a grace period. */

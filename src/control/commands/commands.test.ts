@@ -1,4 +1,5 @@
 import test from 'ava'
+import { defined } from '../../base/assert.ts'
 import { featuresAt } from '../../store/features.ts'
 import { formatOf, LATEST_FORMAT } from '../../store/format.ts'
 import { encodeTransaction } from '../../store/codec.ts'
@@ -18,7 +19,6 @@ import {
   createService,
   removeNode,
   removeService,
-  scaleService,
   serviceCounts,
   updateNode,
   updateService,
@@ -61,6 +61,12 @@ function withPublishedPort(
 ): Partial<ServiceSpec> {
   const Ports = [{ TargetPort: 80, PublishedPort: port, PublishMode: mode }]
   return { EndpointSpec: { Ports } }
+}
+
+function scaled(store: Store, id: string, Replicas: number): Action[] {
+  const { spec, specVersion: version } = defined(store.get('services', id), 'the service')
+  const Mode = { Replicated: { Replicas } }
+  return updateService(store, { id, version, spec: { ...spec, Mode }, at: AT })
 }
 
 test('creating a service with a taken name fails with Docker’s message', (t) => {
@@ -208,7 +214,7 @@ test('an oversized spec is rejected, but one that is already stored may stay', (
   })
   const old = { id: 's2', spec: specOfSize('old', 900), specVersion: 0 }
   write([{ type: 'create', table: 'services', object: old }])
-  write(scaleService(store, { id: 's2', replicas: 300, at: AT }))
+  write(scaled(store, 's2', 300))
   t.throws(() => update('s2', specOfSize('old', 910)), { code: 'INVALID_ARGUMENT' })
   write(update('s2', specOfSize('old', 1)))
   const version = store.get('services', 's2')?.specVersion ?? 0
@@ -225,7 +231,7 @@ test('the number of replicas is limited', (t) => {
   t.notThrows(create(serviceSpec('web', 10_000)))
   const object = { id: 'old', spec: serviceSpec('old', 20_000), specVersion: 0 }
   write([{ type: 'create', table: 'services', object }])
-  const scale = (replicas: number) => () => scaleService(store, { id: 'old', replicas, at: AT })
+  const scale = (replicas: number) => () => scaled(store, 'old', replicas)
   t.notThrows(scale(19_000), 'a stored count over the limit may stay or shrink')
   t.throws(scale(20_001), { code: 'INVALID_ARGUMENT' })
 })
@@ -313,7 +319,7 @@ test('a rollback restores the previous spec, and a second rollback undoes the fi
     })
   }
   t.throws(rollback, { message: 'service s1 does not have a previous spec' })
-  write(scaleService(store, { id: 's1', replicas: 7, at: AT }))
+  write(scaled(store, 's1', 7))
   write(rollback())
   t.is(store.get('services', 's1')?.spec.Mode?.Replicated?.Replicas, 1)
   t.is(store.get('services', 's1')?.updateStatus?.state, 'rollback_started')

@@ -4,7 +4,7 @@
  * `manager/controlapi/{service,node}.go`.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { SwarmError, preconditionError } from '../../base/errors.ts'
+import { SwarmError, preconditionError, invalidArgument } from '../../base/errors.ts'
 import { features, requiredRelease } from '../../store/features.ts'
 import { AUTOSCALE_LABEL } from '../../store/specs/autoscale-policy.ts'
 import type { ClusterSpec } from '../../store/specs/cluster-spec.ts'
@@ -17,36 +17,37 @@ import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { NodeSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import { identityPathProblem } from '../../store/specs/spiffe-id.ts'
 import { isWaitingStandby } from '../../store/specs/standby.ts'
+import type { Tables } from '../../store/tables.ts'
+import type { Cluster } from '../../store/tables/cluster.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { isBetweenRuns } from '../../store/tables/schedule-status.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { Action, Draft } from '../../store/transactions/transaction.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { withNetworkIds } from '../allocator/networks.ts'
 import { assertPortsFree } from '../allocator/published-ports.ts'
+import { isEligible } from '../model/eligible-nodes.ts'
 import { isDown } from '../model/node-condition.ts'
+import { serviceError } from '../model/spec-errors.ts'
 import { rollbackSpec, withEffectiveCount } from '../state/autoscaled-count.ts'
-import { isEligible } from '../state/eligible-nodes.ts'
-import { completedCount } from '../model/job-progress.ts'
-import { isJob, jobSize, replicasOf, serviceMode } from '../model/service-mode.ts'
+import { isJob, jobSize, replicasOf, serviceMode, completedCount } from '../model/service-mode.ts'
 import { contractProblem } from '../model/task-contract.ts'
 import { parseConstraints } from '../model/constraints.ts'
 import { siteCensus, totalCount } from '../state/site-counts.ts'
 import { assertNotOnHold } from '../volumes/restored-volumes.ts'
 import { volumeLabelProblem } from '../volumes/volume-labels.ts'
 import { autoscaleProblem } from './autoscale-rules.ts'
-import { assertKeepsCanaries, assertValidCanaries, updateFields } from './canary-commands.ts'
-import { assertSpecSize } from '../model/entry-size.ts'
+import { assertKeepsCanaries, updateFields, canaryProblem } from './canary-commands.ts'
+import { assertSpecSize, updateAction } from '../model/entry-size.ts'
 import { assertValidFileReferences } from './file-references.ts'
 import { assertValidHealthcheck } from './healthcheck.ts'
 import { initialJobState, jobStateAfterUpdate, scheduleProblem } from './job-commands.ts'
 import { assertValidMounts, assertVolumeOptionsUnchanged } from './mounts.ts'
 import { portAddressProblem } from './port-addresses.ts'
 import { assertValidNetworks } from './service-networks.ts'
-import { assertValidSites } from './site-rules.ts'
 import { standbyProblem } from '../volumes/standby-rules.ts'
-import { assertSwapSupported } from './swap.ts'
+import { perSiteProblem } from './site-rules.ts'
 
 /**
  * Creates a service.
@@ -57,8 +58,7 @@ export function createService(
   request: Pick<Service, 'id' | 'spec' | 'jobStatus' | 'awaitedVolumes' | 'siteSlots'>,
 ): Action[] {
   const spec = withEffectiveCount(store, withNetworkIds(store, request.spec))
-  assertValidSpec(spec)
-  assertValidJob(store, spec)
+  assertValidSpec(store, spec)
   assertSpecSize(`service "${spec.Name}"`, spec)
   assertReplicaLimit(spec)
   if (store.find('services', 'name', spec.Name).length > 0) {
@@ -67,11 +67,7 @@ export function createService(
       `name conflicts with an existing object: service ${spec.Name} already exists`,
     )
   }
-  assertValidNetworks(store, spec)
-  assertValidFileReferences(store, spec)
-  assertValidSites(store, spec)
-  assertValidLabels(store, spec)
-  assertValidCanaries(spec)
+  assertValidSettings(store, spec)
   assertValidMounts(store, spec)
   assertSwapSupported(store, spec)
   assertPortsFree(store, spec)
@@ -96,15 +92,14 @@ interface ServiceUpdate {
  * @throws NOT_FOUND, OUT_OF_SEQUENCE, INVALID_ARGUMENT, FAILED_PRECONDITION, UNIMPLEMENTED
  */
 export function updateService(store: StoreView, request: ServiceUpdate): Action[] {
-  const service = expectService(store, request.id)
+  const service = expect(store, 'services', request.id)
   assertVersion(service, request.version)
   const spec =
     request.rollback === true
       ? rollbackSpec(store, { current: service.spec, previous: expectPreviousSpec(store, service) })
       : withEffectiveCount(store, withNetworkIds(store, request.spec), service.spec)
   assertNotOnHold(service, spec)
-  assertValidSpec(spec)
-  assertValidJob(store, spec)
+  assertValidSpec(store, spec)
   if (request.rollback !== true) {
     assertSpecSize(`service "${spec.Name}"`, spec, service.spec)
     assertReplicaLimit(spec, service.spec)
@@ -115,11 +110,7 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   if (serviceMode(spec) !== serviceMode(service.spec)) {
     throw new SwarmError('UNIMPLEMENTED', 'service mode change is not allowed')
   }
-  assertValidNetworks(store, spec)
-  assertValidFileReferences(store, spec)
-  assertValidSites(store, spec, service.spec)
-  assertValidLabels(store, spec, service.spec)
-  assertValidCanaries(spec, service.spec)
+  assertValidSettings(store, spec, service.spec)
   if (request.rollback !== true) assertValidMounts(store, spec, service.spec)
   assertSwapSupported(store, spec)
   assertVolumeOptionsUnchanged(store, service, spec)
@@ -128,22 +119,13 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   if (!isDeepStrictEqual(spec.EndpointSpec, service.spec.EndpointSpec)) {
     assertPortsFree(store, spec, service.id)
   }
-  const {
-    meta: _meta,
-    updateStatus: _updateStatus,
-    canary: _canary,
-    scheduleStatus: _scheduleStatus,
-    // The state machine sets `previousSpec`. Including it here could make a large service exceed
-    // the size limit of a transaction.
-    previousSpec: _previousSpec,
-    ...rest
-  } = service
+  const { updateStatus: _status, canary: _canary, scheduleStatus: _schedule, ...rest } = service
   const rollbackStatus = {
     state: 'rollback_started',
     startedAt: request.at,
     message: 'manually requested rollback',
   } as const
-  const object: Draft<Service> = {
+  const updated: Service = {
     ...rest,
     spec,
     updatedFrom: service.specVersion,
@@ -152,24 +134,7 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
       ? { updateStatus: rollbackStatus }
       : updateFields(store, service, spec)),
   }
-  return [{ type: 'update', table: 'services', object, version: service.meta.version }]
-}
-
-/**
- * Changes only the number of replicas.
- * @throws NOT_FOUND, INVALID_ARGUMENT
- */
-export function scaleService(
-  store: StoreView,
-  request: { readonly id: string; readonly replicas: number; readonly at: string },
-): Action[] {
-  const service = expectService(store, request.id)
-  if (serviceMode(service.spec) !== 'replicated') {
-    throw new SwarmError('INVALID_ARGUMENT', 'scale can only be used with replicated mode')
-  }
-  const spec = { ...service.spec, Mode: { Replicated: { Replicas: request.replicas } } }
-  const { id, at } = request
-  return updateService(store, { id, version: versionOfSpec(service), spec, at })
+  return [updateAction('services', updated)]
 }
 
 /**
@@ -177,7 +142,7 @@ export function scaleService(
  * @throws NOT_FOUND
  */
 export function removeService(store: StoreView, id: string): Action[] {
-  expectService(store, id)
+  expect(store, 'services', id)
   return [{ type: 'remove', table: 'services', id }]
 }
 
@@ -189,7 +154,7 @@ export function updateNode(
   store: StoreView,
   request: { readonly id: string; readonly version: number; readonly spec: NodeSpec },
 ): Action[] {
-  const node = expectNode(store, request.id)
+  const node = expect(store, 'nodes', request.id)
   assertVersion(node, request.version)
   assertSpecSize(`node ${node.id}`, request.spec, node.spec)
   const [labels, before] = [request.spec.Labels, node.spec.Labels]
@@ -197,14 +162,16 @@ export function updateNode(
   const problem =
     nodeLabelProblem(labels, before) ??
     (keepsAddresses ? undefined : floatingLabelProblem(request, store.list('nodes')))
-  if (problem !== undefined) throw new SwarmError('INVALID_ARGUMENT', `node ${node.id}: ${problem}`)
+  if (problem !== undefined) throw invalidArgument(`node ${node.id}: ${problem}`)
   const isDemotion = node.spec.Role === 'manager' && request.spec.Role === 'worker'
-  if (isDemotion && listManagers(store).length === 1) {
+  if (
+    isDemotion &&
+    store.list('nodes').filter(({ spec }) => spec.Role === 'manager').length === 1
+  ) {
     throw preconditionError('attempting to demote the last manager of the swarm')
   }
-  const { meta: _meta, ...rest } = node
-  const object = { ...rest, spec: isDemotion ? demotedSpec(request.spec) : request.spec }
-  return [{ type: 'update', table: 'nodes', object, version: node.meta.version }]
+  const spec = isDemotion ? demotedSpec(request.spec) : request.spec
+  return [updateAction('nodes', { ...node, spec })]
 }
 
 /**
@@ -219,10 +186,8 @@ export function updateCluster(
   if (cluster === undefined) {
     throw new SwarmError('UNAVAILABLE', 'cluster: this manager is still catching up; try again')
   }
-  if (versionOfSpec(cluster) !== request.version) throw outOfSequence()
-  const { meta, ...draft } = cluster
-  const object = { ...draft, spec: request.spec }
-  return [{ type: 'update', table: 'cluster', object, version: meta.version }]
+  assertVersion(cluster, request.version)
+  return [updateAction('cluster', { ...cluster, spec: request.spec })]
 }
 
 /**
@@ -233,16 +198,15 @@ export function removeNode(
   store: StoreView,
   request: { readonly id: string; readonly force: boolean },
 ): Action[] {
-  const node = expectNode(store, request.id)
+  const node = expect(store, 'nodes', request.id)
   if (node.spec.Role === 'manager') {
-    throw new SwarmError(
-      'FAILED_PRECONDITION',
+    throw preconditionError(
       `node ${node.id} is a cluster manager and is a member of the raft cluster. ` +
         'It must be demoted to worker before removal',
     )
   }
   if (!request.force && node.status.state === 'ready') {
-    throw new SwarmError('FAILED_PRECONDITION', `node ${node.id} is not down and can't be removed`)
+    throw preconditionError(`node ${node.id} is not down and can't be removed`)
   }
   return [{ type: 'remove', table: 'nodes', id: node.id }]
 }
@@ -260,9 +224,11 @@ export function serviceCounts(
   service: Service,
   tasks: readonly Task[] = store.find('tasks', 'serviceId', service.id),
 ): ServiceCounts {
+  const completedTasks = isJob(service.spec) ? completedCount(service, tasks) : 0
   return {
     runningTasks: tasks.filter((task) => countsAsRunning(store, task)).length,
-    ...(isJob(service.spec) ? jobCounts(store, service, tasks) : desiredCounts(store, service)),
+    desiredTasks: desiredCount(store, service, completedTasks),
+    completedTasks,
   }
 }
 
@@ -275,53 +241,45 @@ export function countsAsRunning(store: StoreView, task: Task): boolean {
   )
 }
 
-function desiredCounts(
-  store: StoreView,
-  service: Service,
-): Pick<ServiceCounts, 'desiredTasks' | 'completedTasks'> {
-  const isGlobal = serviceMode(service.spec) === 'global'
-  const desiredTasks = isGlobal ? eligibleCount(store, service) : totalCount(store, service)
-  return { desiredTasks, completedTasks: 0 }
-}
-
 /**
- * Counts a job's tasks. The desired count is the concurrency of a replicated job, or the number of
- * nodes on which a global job has yet to complete.
+ * The desired count of a job is its concurrency if it is replicated, and otherwise the number of
+ * nodes on which it has yet to complete.
  */
-function jobCounts(
-  store: StoreView,
-  service: Service,
-  tasks: readonly Task[],
-): Pick<ServiceCounts, 'desiredTasks' | 'completedTasks'> {
-  const completedTasks = completedCount(service, tasks)
-  if (isBetweenRuns(service)) return { desiredTasks: 0, completedTasks }
-  if (serviceMode(service.spec) === 'replicated-job') {
-    const sites = siteCensus(store, service)?.awaited.length ?? 1
-    return { desiredTasks: sites * jobSize(service.spec).concurrent, completedTasks }
-  }
-  if (service.jobStatus?.restored !== undefined) return { desiredTasks: 0, completedTasks }
-  const desiredTasks = Math.max(0, eligibleCount(store, service) - completedTasks)
-  return { desiredTasks, completedTasks }
+function desiredCount(store: StoreView, service: Service, completed: number): number {
+  const mode = serviceMode(service.spec)
+  if (mode === 'replicated') return totalCount(store, service)
+  if (isJob(service.spec) && isBetweenRuns(service)) return 0
+  if (mode === 'replicated-job')
+    return (siteCensus(store, service)?.awaited.length ?? 1) * jobSize(service.spec).concurrent
+  if (mode === 'global-job' && service.jobStatus?.restored !== undefined) return 0
+  const nodes = store.list('nodes').filter((node) => isEligible(store, service, node))
+  return Math.max(0, nodes.length - completed)
 }
 
-function eligibleCount(store: StoreView, service: Service): number {
-  return store.list('nodes').filter((node) => isEligible(store, service, node)).length
-}
-
-function listManagers(store: StoreView): Node[] {
-  return store.list('nodes').filter((node) => node.spec.Role === 'manager')
-}
-
-function assertValidSpec(spec: ServiceSpec): void {
+function assertValidSpec(store: StoreView, spec: ServiceSpec): void {
   assertValidHealthcheck(spec.TaskTemplate.ContainerSpec.Healthcheck)
   parseConstraints(spec.TaskTemplate.Placement?.Constraints ?? [])
   const replicas = replicasOf(spec)
-  if (!Number.isSafeInteger(replicas) || replicas < 0) {
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
-      `service "${spec.Name}": replicas must be a non-negative integer`,
-    )
+  if (!Number.isSafeInteger(replicas) || replicas < 0)
+    throw serviceError(spec, 'replicas must be a non-negative integer')
+  if (!isJob(spec)) return
+  if (!features(store).jobs) {
+    const problem = `jobs need Skein ${requiredRelease('jobs')} or later on every node`
+    throw serviceError(spec, problem, 'UNIMPLEMENTED')
   }
+  if (spec.UpdateConfig === undefined) return
+  throw serviceError(
+    spec,
+    'a job cannot have an update configuration: updating a job runs it again',
+  )
+}
+
+/** Older nodes would ignore the settings. */
+function assertSwapSupported(store: StoreView, spec: ServiceSpec): void {
+  const { SwapBytes: swap, MemorySwappiness: swappiness } = spec.TaskTemplate.Resources ?? {}
+  if ((swap ?? swappiness) === undefined || features(store).swapLimits) return
+  const problem = 'swap settings are not supported by every node yet; see `skein swarm upgrade`'
+  throw serviceError(spec, problem, 'FAILED_PRECONDITION')
 }
 
 /**
@@ -332,8 +290,7 @@ function assertValidSpec(spec: ServiceSpec): void {
 function assertReplicaLimit(spec: ServiceSpec, stored?: ServiceSpec): void {
   const count = desiredTaskCount(spec)
   if (count <= REPLICAS_MAX || (stored !== undefined && count <= desiredTaskCount(stored))) return
-  const message = `service "${spec.Name}": ${count} replicas exceed the limit of ${REPLICAS_MAX}`
-  throw new SwarmError('INVALID_ARGUMENT', message)
+  throw serviceError(spec, `${count} replicas exceed the limit of ${REPLICAS_MAX}`)
 }
 
 function desiredTaskCount(spec: ServiceSpec): number {
@@ -342,21 +299,24 @@ function desiredTaskCount(spec: ServiceSpec): number {
   return Math.max(concurrent, completions)
 }
 
-function assertValidJob(store: StoreView, spec: ServiceSpec): void {
-  if (!isJob(spec)) return
-  if (!features(store).jobs) {
-    const message = `jobs need Skein ${requiredRelease('jobs')} or later on every node`
-    throw new SwarmError('UNIMPLEMENTED', `service "${spec.Name}": ${message}`)
-  }
-  if (spec.UpdateConfig === undefined) return
-  const message = 'a job cannot have an update configuration: updating a job runs it again'
-  throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${message}`)
+function assertValidSettings(store: StoreView, spec: ServiceSpec, current?: ServiceSpec): void {
+  assertValidNetworks(store, spec)
+  assertValidFileReferences(store, spec)
+  const problem =
+    perSiteProblem(store, spec, current) ??
+    anyLabelProblem(store, spec, current) ??
+    canaryProblem(spec, current)
+  if (problem !== undefined) throw serviceError(spec, problem)
 }
 
-/** Rejects invalid label values, which would silently select the wrong scheduler or protocol. */
-function assertValidLabels(store: StoreView, spec: ServiceSpec, current?: ServiceSpec): void {
+/** An invalid label value would silently select the wrong scheduler or protocol. */
+function anyLabelProblem(
+  store: StoreView,
+  spec: ServiceSpec,
+  current?: ServiceSpec,
+): string | undefined {
   const isParsed = !invalidLabels(spec.Labels).has(AUTOSCALE_LABEL)
-  const problem =
+  return (
     labelProblem(spec.Labels ?? {}, current?.Labels) ??
     standbyProblem(store, spec) ??
     contractProblem(spec) ??
@@ -366,32 +326,22 @@ function assertValidLabels(store: StoreView, spec: ServiceSpec, current?: Servic
     volumeLabelProblem(spec) ??
     portAddressProblem(store, spec) ??
     (isParsed ? autoscaleProblem(spec) : undefined)
-  if (problem === undefined) return
-  throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
+  )
 }
 
 function expectPreviousSpec(store: StoreView, service: Service): ServiceSpec {
   assertKeepsCanaries(store, service)
   if (service.previousSpec !== undefined) return service.previousSpec
-  throw new SwarmError('FAILED_PRECONDITION', `service ${service.id} does not have a previous spec`)
+  throw preconditionError(`service ${service.id} does not have a previous spec`)
 }
 
-function assertVersion(object: Node | Service, version: number): void {
-  if (versionOfSpec(object) !== version) throw outOfSequence()
+function assertVersion(object: Cluster | Node | Service, version: number): void {
+  if (versionOfSpec(object) !== version)
+    throw new SwarmError('OUT_OF_SEQUENCE', 'update out of sequence')
 }
 
-function outOfSequence(): SwarmError {
-  return new SwarmError('OUT_OF_SEQUENCE', 'update out of sequence')
-}
-
-function expectService(store: StoreView, id: string): Service {
-  const service = store.get('services', id)
-  if (service === undefined) throw new SwarmError('NOT_FOUND', `service ${id} not found`)
-  return service
-}
-
-function expectNode(store: StoreView, id: string): Node {
-  const node = store.get('nodes', id)
-  if (node === undefined) throw new SwarmError('NOT_FOUND', `node ${id} not found`)
-  return node
+function expect<T extends 'nodes' | 'services'>(store: StoreView, table: T, id: string): Tables[T] {
+  const object = store.get(table, id)
+  if (object !== undefined) return object
+  throw new SwarmError('NOT_FOUND', `${table === 'nodes' ? 'node' : 'service'} ${id} not found`)
 }

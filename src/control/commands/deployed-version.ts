@@ -1,6 +1,6 @@
 /**
  * Remembers which content the last deployment gave a secret or config. This tells a file that has
- * been edited, which is rolled out, from an unchanged one, which must not undo a later rotation.
+ * been edited, which is deployed, from an unchanged one, which must not undo a later rotation.
  */
 import { createHmac } from 'node:crypto'
 import { features } from '../../store/features.ts'

@@ -1,10 +1,10 @@
 /**
  * Rotates secrets and configs. One transaction gives their names to new versions, and one more for
- * each service moves it to all of them. Each step is derived from the store, so an interrupted
+ * each service updates it to all of them. Each step is derived from the store, so an interrupted
  * rotation continues when it is repeated. Tasks and previous specs refer to a version by its ID, so
  * restarts and rollbacks still get the old content.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, invalidArgument } from '../../base/errors.ts'
 import { backupSecrets } from '../../store/backup-secrets.ts'
 import { withFileIds } from '../../store/specs/file-references.ts'
 import { STACK_LABEL, type ContainerSpec, type ServiceSpec } from '../../store/specs/spec.ts'
@@ -13,6 +13,7 @@ import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
+import { updateAction } from '../model/entry-size.ts'
 import { isFallback } from '../state/late-slots.ts'
 import { shouldRun } from '../model/task-state.ts'
 import { hasContent, newFile, nounOf, rewriteFile } from './secret-commands.ts'
@@ -53,8 +54,7 @@ export function currentVersion(store: StoreView, { table, name }: FileName): Sto
   if (file === undefined) throw new SwarmError('NOT_FOUND', `${nounOf(table)} ${name} not found`)
   const shared = file.rotation?.name ?? name
   if (shared === name) return file
-  const message = `${nounOf(table)} ${name} is an earlier version; rotate ${shared} instead`
-  throw new SwarmError('INVALID_ARGUMENT', message)
+  throw invalidArgument(`${nounOf(table)} ${name} is an earlier version; rotate ${shared} instead`)
 }
 
 /** Returns the versions other than the current one, oldest first. */
@@ -72,13 +72,11 @@ export function versionOf({ rotation }: StoredFile): number {
 /** Like {@link switchVersion}, for several secrets and configs in one transaction. */
 export function switchVersions(store: StoreView, changes: readonly FileChange[]): Action[] {
   if (changes.length === 0 || changes.length > FILES_MAX) {
-    const message = `a rotation must have between 1 and ${FILES_MAX} secrets and configs`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw invalidArgument(`a rotation must have between 1 and ${FILES_MAX} secrets and configs`)
   }
   const names = changes.map(({ table, name }) => `${nounOf(table)} ${name}`)
   const repeated = names.find((name, index) => names.indexOf(name) < index)
-  if (repeated !== undefined)
-    throw new SwarmError('INVALID_ARGUMENT', `${repeated} is given more than once`)
+  if (repeated !== undefined) throw invalidArgument(`${repeated} is given more than once`)
   const actions = changes.flatMap((change) => switchVersion(store, change, change.target))
   const postponed = new Set(actions.filter(({ type }) => type === 'remove').slice(REMOVALS_MAX))
   return actions.filter((action) => !postponed.has(action))
@@ -199,10 +197,9 @@ export function moveToCurrentVersions(
   const idsIn = ({ TaskTemplate }: ServiceSpec): string =>
     files.flatMap((file) => referencedIds(TaskTemplate.ContainerSpec, file)).join()
   if (idsIn(spec) === idsIn(service.spec)) return []
-  const { meta, updateStatus: _status, previousSpec: _spec, canary: _canary, ...rest } = service
+  const { updateStatus: _status, canary: _canary, ...rest } = service
   const kept = updateFields(store, service, spec)
-  const object = { ...rest, ...kept, spec, updatedFrom: service.specVersion }
-  return [{ type: 'update', table: 'services', object, version: meta.version }]
+  return [updateAction('services', { ...rest, ...kept, spec, updatedFrom: service.specVersion })]
 }
 
 /** A reference that names a version, such as `site.v1`, stays as it is. */

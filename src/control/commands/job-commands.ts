@@ -1,6 +1,6 @@
 /** Decides when a user's command runs a job. `features/schedules/` starts scheduled runs. */
 import { wallTimeText } from '../../base/clock.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument, preconditionError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { features } from '../../store/features.ts'
 import {
@@ -17,6 +17,7 @@ import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
+import { updateAction } from '../model/entry-size.ts'
 import { isJob, iterationOf, serviceMode } from '../model/service-mode.ts'
 import { shouldRun } from '../model/task-state.ts'
 import { holdAdvice, holdReason } from '../volumes/restored-volumes.ts'
@@ -79,21 +80,23 @@ export function runJob(
   const { Name: name } = service.spec
   if (!isJob(service.spec)) {
     const advice = `to restart its tasks: skein service update --force ${name}`
-    throw new SwarmError('INVALID_ARGUMENT', `service "${name}" is not a job; ${advice}`)
+    throw invalidArgument(`service "${name}" is not a job; ${advice}`)
   }
   const hold = holdReason(service)
   if (hold !== undefined) {
-    throw new SwarmError('FAILED_PRECONDITION', `job "${name}": ${hold}; ${holdAdvice(name)}`)
+    throw preconditionError(`job "${name}": ${hold}; ${holdAdvice(name)}`)
   }
   if (!replace && isRunning(store, service)) {
     const advice = `wait for it, or stop it and start again: skein service run --replace ${name}`
-    throw new SwarmError('FAILED_PRECONDITION', `job "${name}" is already running; ${advice}`)
+    throw preconditionError(`job "${name}" is already running; ${advice}`)
   }
   const message = 'stopped for a manual run'
   const status =
     service.scheduleStatus &&
     withRunEnded(service.scheduleStatus, { state: 'replaced', endedMs: nowMs, message })
-  return [writeJobState(service, startedRun(service, status, { startedMs: nowMs }))]
+  return [
+    updateAction('services', { ...service, ...startedRun(service, status, { startedMs: nowMs }) }),
+  ]
 }
 
 /** Returns the state in which the job's next iteration runs. */
@@ -107,12 +110,6 @@ export function startedRun(
     jobStatus: { iteration, lastExecution: wallTimeText(run.startedMs) },
     ...(status && { scheduleStatus: withRun(status, { state: 'running', iteration, ...run }) }),
   }
-}
-
-/** Returns an action that takes effect only if nothing else has changed the service. */
-export function writeJobState(service: Service, state: JobState): Action {
-  const { meta, previousSpec: _previousSpec, ...rest } = service
-  return { type: 'update', table: 'services', object: { ...rest, ...state }, version: meta.version }
 }
 
 /** Returns why the service cannot have a schedule, unless an older release has stored the label. */

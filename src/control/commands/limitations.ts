@@ -6,7 +6,7 @@ import { limitationsOf } from '../../store/tables/node-limitations.ts'
 import type { Limitation, ServiceNeed } from '../../store/tables/node-limitations.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { StoreView } from '../../store/view.ts'
-import { maybeParseConstraints, meetsConstraints } from '../model/constraints.ts'
+import { meetsPlacement } from '../model/constraints.ts'
 import { overlaysOf } from './network-warnings.ts'
 import { enforcedRule, networkRules } from '../../policy/network/restrictions.ts'
 import { serviceWorkload } from '../../policy/workload.ts'
@@ -51,9 +51,8 @@ export function affectsAny({ affects }: Limitation, needs: readonly ServiceNeed[
 /** Warns about the limitations of the nodes that could run the service or serve its ports. */
 export function limitationWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
   const { ofOwnNodes, ofAllNodes } = serviceNeeds(store, spec)
-  const constraints = maybeParseConstraints(spec.TaskTemplate.Placement?.Constraints ?? []) ?? []
   const needsOf = (node: Node): readonly ServiceNeed[] =>
-    node.spec.Availability !== 'drain' && meetsConstraints(constraints, node)
+    node.spec.Availability !== 'drain' && meetsPlacement(spec.TaskTemplate, node)
       ? ofOwnNodes
       : ofAllNodes
   const found = store.list('nodes').flatMap((node) =>

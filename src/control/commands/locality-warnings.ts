@@ -6,7 +6,7 @@ import { PER_SITE_LABEL, isPerSite } from '../../store/specs/site-replicas.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isJob } from '../model/service-mode.ts'
-import { meetsConstraintExpressions } from '../model/constraints.ts'
+import { meetsPlacement } from '../model/constraints.ts'
 import { persistentMounts } from '../model/task-volumes.ts'
 
 const NAMES_MAX = 5
@@ -48,10 +48,9 @@ function uselessReason(store: StoreView, spec: ServiceSpec): string | undefined 
 }
 
 function uncoveredSites(store: StoreView, spec: ServiceSpec): string | undefined {
-  const { Constraints: constraints } = spec.TaskTemplate.Placement ?? {}
   const nodes = store.list('nodes').filter((node) => node.spec.Availability !== 'drain')
   const sites = new Set(nodes.map(siteOf))
-  const eligible = nodes.filter((node) => meetsConstraintExpressions(constraints, node))
+  const eligible = nodes.filter((node) => meetsPlacement(spec.TaskTemplate, node))
   const covered = new Set(eligible.map(siteOf))
   const replicas = spec.Mode?.Replicated?.Replicas
   if (replicas !== undefined && replicas > 0 && !isPerSite(store, spec) && covered.size > 1) {

@@ -3,7 +3,6 @@
  * provide is rejected when the service is created, instead of failing its tasks later.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { SwarmError } from '../../base/errors.ts'
 import { LOCAL_DRIVER, volumeOptionProblem } from '../../store/specs/local-volume.ts'
 import { mountOptionProblem, tmpfsOptions } from '../../store/specs/mount-options.ts'
 import { features } from '../../store/features.ts'
@@ -12,9 +11,11 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isLost } from '../model/node-condition.ts'
+import { serviceError } from '../model/spec-errors.ts'
 import { shouldRun } from '../model/task-state.ts'
 import { hasStarted, persistentMounts, driverOptions } from '../model/task-volumes.ts'
 import { isComposeMount } from '../../store/specs/compose-mounts.ts'
+import { hostnameOf } from '../volumes/move-text.ts'
 
 /**
  * Rejects mounts that no node can provide. Mounts already present in `previous` are allowed.
@@ -28,13 +29,8 @@ export function assertValidMounts(
   const currentMounts = mountsOf(previous)
   for (const mount of mountsOf(spec)) {
     const problem = mountProblem(store, mount)
-    if (
-      problem === undefined ||
-      currentMounts.some((existing) => isDeepStrictEqual(existing, mount))
-    )
-      continue
-    const message = `service "${spec.Name}": mount at ${mount.Target}: ${problem}`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    if (problem !== undefined && !currentMounts.some((old) => isDeepStrictEqual(old, mount)))
+      throw serviceError(spec, `mount at ${mount.Target}: ${problem}`)
   }
 }
 
@@ -65,29 +61,17 @@ export function assertVolumeOptionsUnchanged(
         (old) => old.Source === mount.Source && !isSameVolume(old, mount),
       )
     })
-    if (users.length > 0) throw optionsChangedError(store, { service, mount, users })
+    if (users.length > 0) throw serviceError(service.spec, optionsConflict(store, mount, users))
   }
 }
 
-function optionsChangedError(
-  store: StoreView,
-  conflict: {
-    readonly service: Service
-    readonly mount: MountSpec
-    readonly users: readonly Task[]
-  },
-): SwarmError {
-  const { service, mount, users } = conflict
-  const hostnames = users.map(({ nodeId }) => store.get('nodes', nodeId)?.description.hostname)
-  const nodes = [...new Set(hostnames.filter((name) => name !== undefined))].toSorted().join(', ')
-  const serviceNames = [...new Set(users.map(({ serviceName }) => serviceName))]
-    .toSorted()
-    .join(', ')
-  return new SwarmError(
-    'INVALID_ARGUMENT',
-    `service "${service.spec.Name}": volume ${mount.Source} exists with other options (driver_opts), ` +
-      'and the options of a volume cannot change. Give the volume a new name; or scale to 0 or remove ' +
-      `${serviceNames}, run "skein volume rm ${mount.Source}" on ${nodes}, and try again`,
+function optionsConflict(store: StoreView, mount: MountSpec, users: readonly Task[]): string {
+  const nodes = [...new Set(users.map(({ nodeId }) => hostnameOf(store, nodeId)))].toSorted()
+  const services = [...new Set(users.map(({ serviceName }) => serviceName))].toSorted()
+  return (
+    `volume ${mount.Source} exists with other options (driver_opts), ` +
+    'and the options of a volume cannot change. Give the volume a new name; or scale to 0 or remove ' +
+    `${services.join(', ')}, run "skein volume rm ${mount.Source}" on ${nodes.join(', ')}, and try again`
   )
 }
 

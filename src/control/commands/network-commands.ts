@@ -2,7 +2,7 @@
  * User commands on networks, as pure functions from the store to the actions to propose. Errors use
  * Docker's messages. The behaviour follows SwarmKit's `manager/controlapi/network.go`.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, preconditionError } from '../../base/errors.ts'
 import { features, releaseWithout } from '../../store/features.ts'
 import { MTU_OPTION, assertNetworkName, parseMtu } from '../../store/specs/network-options.ts'
 import type { NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'
@@ -20,10 +20,11 @@ import {
   isPredefined,
 } from '../allocator/networks.ts'
 import { hasStopped, isUp } from '../model/node-condition.ts'
+import { networkError } from '../model/spec-errors.ts'
 import { isStopping } from '../state/slots.ts'
 import { unfinishedUpdates, describeUpdate } from '../state/unfinished-updates.ts'
 import { shouldRun } from '../model/task-state.ts'
-import { assertSpecSize } from '../model/entry-size.ts'
+import { assertSpecSize, updateAction } from '../model/entry-size.ts'
 import { hostnameOf } from '../volumes/move-text.ts'
 
 /**
@@ -70,15 +71,13 @@ export function removeNetwork(store: StoreView, network: Network): Action[] {
     const more =
       users.length > USERS_LISTED_MAX ? `, and ${users.length - USERS_LISTED_MAX} more` : ''
     const userList = `${users.slice(0, USERS_LISTED_MAX).join(', ')}${more}`
-    const message = `network ${network.spec.Name} is in use by ${userList}`
-    throw new SwarmError('FAILED_PRECONDITION', message)
+    throw preconditionError(`network ${network.spec.Name} is in use by ${userList}`)
   }
   const { id, meta } = network
   if (stopping.length === 0)
     return [{ type: 'remove', table: 'networks', id, version: meta.version }]
-  const { subnet: _subnet, gateway: _gateway, meta: _meta, ...rest } = network
-  const object = { ...rest, isRemoved: true }
-  return [{ type: 'update', table: 'networks', object, version: meta.version }]
+  const { subnet: _subnet, gateway: _gateway, ...rest } = network
+  return [updateAction('networks', { ...rest, isRemoved: true })]
 }
 
 /** Returns the networks in `networks` that are not in use. */
@@ -142,8 +141,7 @@ function assertValidDriver(spec: NetworkSpec): void {
   const driver = driverOf({ spec })
   if (!NETWORK_DRIVERS.some((name) => name === driver)) {
     const known = NETWORK_DRIVERS.join(', ')
-    const message = `network ${spec.Name}: unknown driver "${driver}"; use one of ${known}`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw networkError(spec, `unknown driver "${driver}"; use one of ${known}`)
   }
   assertDefaultIpam(spec)
   if (assignsTaskAddresses({ spec })) assertValidParent(spec)
@@ -152,12 +150,10 @@ function assertValidDriver(spec: NetworkSpec): void {
 function assertDefaultIpam(spec: NetworkSpec): void {
   const ipam = spec.IPAM?.Driver ?? ''
   if (ipam !== '' && ipam !== 'default') {
-    const message = `network ${spec.Name}: IPAM driver "${ipam}" is not supported`
-    throw new SwarmError('UNIMPLEMENTED', message)
+    throw networkError(spec, `IPAM driver "${ipam}" is not supported`, 'UNIMPLEMENTED')
   }
   if (Object.keys(spec.IPAM?.Options ?? {}).length > 0) {
-    const message = `network ${spec.Name}: IPAM options are not supported`
-    throw new SwarmError('UNIMPLEMENTED', message)
+    throw networkError(spec, 'IPAM options are not supported', 'UNIMPLEMENTED')
   }
 }
 
@@ -165,16 +161,13 @@ function assertDefaultIpam(spec: NetworkSpec): void {
 function assertValidParent(spec: NetworkSpec): void {
   const driver = driverOf({ spec })
   if (spec.Internal === true) {
-    const message = `network ${spec.Name}: a ${driver} network cannot be internal`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw networkError(spec, `a ${driver} network cannot be internal`)
   }
   if ((spec.Options?.['parent'] ?? '') === '') {
-    const message = `network ${spec.Name}: ${driver} requires the option parent (an interface)`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw networkError(spec, `${driver} requires the option parent (an interface)`)
   }
   if (spec.IPAM?.Config?.[0]?.Subnet === undefined) {
-    const message = `network ${spec.Name}: ${driver} requires the subnet of its parent interface`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw networkError(spec, `${driver} requires the subnet of its parent interface`)
   }
 }
 
@@ -198,12 +191,10 @@ function assertValidOptions(spec: NetworkSpec): void {
     const values = known[option]
     if (values === undefined) {
       const names = Object.keys(known).join(', ')
-      const message = `network ${spec.Name}: ${driver} has no option "${option}"; use ${names}`
-      throw new SwarmError('UNIMPLEMENTED', message)
+      throw networkError(spec, `${driver} has no option "${option}"; use ${names}`, 'UNIMPLEMENTED')
     }
     if (values.length === 0 || values.includes(value)) continue
-    const message = `network ${spec.Name}: ${option} must be one of ${values.join(', ')}`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw networkError(spec, `${option} must be one of ${values.join(', ')}`)
   }
 }
 
@@ -215,13 +206,12 @@ function assertCanEncrypt(store: StoreView, spec: NetworkSpec): void {
   if (!isEncrypted({ spec })) return
   if (spec.Ingress === true) {
     const advice = 'put the services on an encrypted network instead'
-    const message = `network ${spec.Name}: an ingress network cannot be encrypted; ${advice}`
-    throw new SwarmError('UNIMPLEMENTED', message)
+    throw networkError(spec, `an ingress network cannot be encrypted; ${advice}`, 'UNIMPLEMENTED')
   }
   if (features(store).encryptedNetworks) return
   const release = releaseWithout('encryptedNetworks')
   const message =
     `network ${spec.Name} cannot be encrypted while the swarm has Skein ${release} nodes, which ` +
     'would send in clear text; upgrade them, or continue without them: skein swarm upgrade --force'
-  throw new SwarmError('FAILED_PRECONDITION', message)
+  throw preconditionError(message)
 }

@@ -19,7 +19,7 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { AllocatedPort } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import { resolveAttachments } from '../allocator/networks.ts'
-import { maybeParseConstraints, meetsConstraints } from '../model/constraints.ts'
+import { meetsPlacement } from '../model/constraints.ts'
 
 /** Maximum number of nodes named in a warning. The rest are only counted. */
 const NAMES_MAX = 5
@@ -124,11 +124,9 @@ export function unservedNodes(
   spec: ServiceSpec,
   port: Pick<AllocatedPort, 'protocol' | 'publishMode' | 'addresses'>,
 ): Node[] {
-  const expressions = port.publishMode === 'host' ? spec.TaskTemplate.Placement?.Constraints : []
-  const constraints = maybeParseConstraints(expressions ?? []) ?? []
+  const isServing = (node: Node): boolean =>
+    port.publishMode !== 'host' || meetsPlacement(spec.TaskTemplate, node)
   return store
     .list('nodes')
-    .filter(
-      (node) => meetsConstraints(constraints, node) && addressesOnNode(port, node).length === 0,
-    )
+    .filter((node) => isServing(node) && addressesOnNode(port, node).length === 0)
 }

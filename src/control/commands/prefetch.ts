@@ -3,15 +3,16 @@
  * the leader does (`copy-plan.ts`), but a prefetched copy is kept for a while even if nothing needs
  * it.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, preconditionError } from '../../base/errors.ts'
 import { features } from '../../store/features.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { imageCopyId, imageKey, type ImageCopy } from '../../store/tables/image-copies.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { meetsConstraints, parseConstraints } from '../model/constraints.ts'
-import { meetsPlatforms } from '../model/platforms.ts'
+import { parseConstraints } from '../model/constraints.ts'
+import { suitsTemplate } from '../model/eligible-nodes.ts'
+import { updateAction } from '../model/entry-size.ts'
 
 /** How long an unused prefetched image is kept: one week, to allow time to prepare an update. */
 export const PREFETCH_RETENTION_MS = 7 * 24 * 60 * 60 * 1000
@@ -27,10 +28,8 @@ const IMAGE_COPIES_MAX = 10_000
  * @throws INVALID_ARGUMENT
  */
 export function eligibleNodes(store: StoreView, template: TaskSpec): readonly Node[] {
-  const constraints = parseConstraints(template.Placement?.Constraints ?? [])
-  const isEligible = (node: Node): boolean =>
-    meetsConstraints(constraints, node) && meetsPlatforms({ spec: template }, node, features(store))
-  return store.list('nodes').filter(isEligible)
+  parseConstraints(template.Placement?.Constraints ?? [])
+  return store.list('nodes').filter((node) => suitsTemplate(store, template, node))
 }
 
 /**
@@ -40,16 +39,20 @@ export function eligibleNodes(store: StoreView, template: TaskSpec): readonly No
 export function prefetchNodes(store: StoreView, template: TaskSpec): readonly Node[] {
   if (!features(store).imageCopies) {
     const message = 'image prefetch: not supported by every node yet; see `skein swarm upgrade`'
-    throw new SwarmError('FAILED_PRECONDITION', message)
+    throw preconditionError(message)
   }
   const nodes = eligibleNodes(store, template)
   if (nodes.length === 0) {
     const reason = 'no node meets the constraints and runs a platform of the image'
-    throw new SwarmError('FAILED_PRECONDITION', `image prefetch: ${reason}`)
+    throw preconditionError(`image prefetch: ${reason}`)
   }
   if (store.list('imageCopies').length + nodes.length <= IMAGE_COPIES_MAX) return nodes
   const advice = 'cancel some prefetches: skein image prefetch --cancel IMAGE'
   throw new SwarmError('RESOURCE_EXHAUSTED', `image prefetch: too many copies; ${advice}`)
+}
+
+interface Prefetch extends Required<Pick<ImageCopy, 'image' | 'keptUntil'>> {
+  readonly nodes: readonly Node[]
 }
 
 /**
@@ -58,20 +61,13 @@ export function prefetchNodes(store: StoreView, template: TaskSpec): readonly No
  */
 export function prefetchActions(
   store: StoreView,
-  {
-    image,
-    nodes,
-    keptUntil,
-  }: Pick<ImageCopy, 'image'> & {
-    readonly nodes: readonly Node[]
-    readonly keptUntil: string
-  },
+  { image, nodes, keptUntil }: Prefetch,
 ): readonly Action[] {
   const actions = nodes.flatMap(({ id: nodeId }): Action[] => {
     const id = imageCopyId(nodeId, image)
     const existing = store.get('imageCopies', id)
     if (existing?.keptUntil === keptUntil) return []
-    if (existing !== undefined) return [updateAction({ ...existing, keptUntil })]
+    if (existing !== undefined) return [updateAction('imageCopies', { ...existing, keptUntil })]
     const object = { id, nodeId, image, state: 'wanted', message: '', keptUntil } as const
     return [{ type: 'create', table: 'imageCopies', object }]
   })
@@ -92,9 +88,5 @@ export function prefetchedCopies(store: StoreView, image: string): readonly Imag
 export function cancelActions(store: StoreView, image: string): readonly Action[] {
   return prefetchedCopies(store, image)
     .slice(0, TRANSACTION_ACTIONS_MAX)
-    .map(({ keptUntil: _keptUntil, ...copy }) => updateAction(copy))
-}
-
-function updateAction({ meta, ...object }: ImageCopy): Action {
-  return { type: 'update', table: 'imageCopies', object, version: meta.version }
+    .map(({ keptUntil: _keptUntil, ...copy }) => updateAction('imageCopies', copy))
 }

@@ -1,8 +1,9 @@
 /** The user's requests to rebalance a service once. They leave the service's spec untouched. */
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { REBALANCE_LABEL, rebalancesAutomatically } from '../../store/specs/service-labels.ts'
 import type { Service } from '../../store/tables/services.ts'
-import type { Action, Draft } from '../../store/transactions/transaction.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import { updateAction } from '../model/entry-size.ts'
 import { ineligibleReason } from '../services/rebalance-eligibility.ts'
 import { holdAdvice, holdReason } from '../volumes/restored-volumes.ts'
 
@@ -14,12 +15,11 @@ import { holdAdvice, holdReason } from '../volumes/restored-volumes.ts'
 export function requestRebalance(service: Service, at: string): Action[] {
   const reason = ineligibleReason(service.spec) ?? waitingReason(service)
   if (reason !== undefined) {
-    const message = `service "${service.spec.Name}" cannot be rebalanced: ${reason}`
-    throw new SwarmError('FAILED_PRECONDITION', message)
+    throw preconditionError(`service "${service.spec.Name}" cannot be rebalanced: ${reason}`)
   }
   const { rebalanceStatus, ...rest } = service
   const kept = rebalanceStatus?.state === 'running' ? { rebalanceStatus } : {}
-  return update({ ...rest, ...kept, rebalanceRequest: at })
+  return [updateAction('services', { ...rest, ...kept, rebalanceRequest: at })]
 }
 
 /** Returns why a request would wait until the user steps in. */
@@ -34,21 +34,15 @@ function waitingReason(service: Service): string | undefined {
 }
 
 /**
- * Withdraws the request. The leader drops the moves that have not stopped their old task yet.
+ * Withdraws the request. The leader drops the replacements whose old tasks are still running.
  * @throws FAILED_PRECONDITION
  */
 export function cancelRebalance(service: Service): Action[] {
   const { rebalanceRequest, ...rest } = service
-  if (rebalanceRequest !== undefined) return update(rest)
+  if (rebalanceRequest !== undefined) return [updateAction('services', rest)]
   const { Name: name, Labels } = service.spec
   const advice = rebalancesAutomatically(Labels)
     ? `; to stop automatic rebalancing, remove the label ${REBALANCE_LABEL}`
     : ''
-  const message = `service "${name}" has no rebalance request to cancel${advice}`
-  throw new SwarmError('FAILED_PRECONDITION', message)
-}
-
-function update({ meta, previousSpec: _previousSpec, ...rest }: Service): Action[] {
-  const object: Draft<Service> = rest
-  return [{ type: 'update', table: 'services', object, version: meta.version }]
+  throw preconditionError(`service "${name}" has no rebalance request to cancel${advice}`)
 }

@@ -4,7 +4,7 @@
  * to work, in favour of one that has failed or is still on trial.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { features, requiredRelease } from '../../store/features.ts'
 import { withFileIds } from '../../store/specs/file-references.ts'
@@ -81,8 +81,7 @@ export function assertRotationKeepsTarget(store: StoreView, service: Service): v
   const update = unfinishedUpdate(store, service)
   if (update?.rollbackSpec === undefined || isSameWorkload(update.rollbackSpec, service.spec))
     return
-  throw new SwarmError(
-    'FAILED_PRECONDITION',
+  throw preconditionError(
     `until every node runs Skein ${requiredRelease('amendedUpdates')} or later, a rotation would ` +
       `prevent a rollback of ${describeUpdate(update)}`,
   )

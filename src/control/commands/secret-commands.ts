@@ -4,7 +4,7 @@
  * are immutable except for their labels. Errors use Docker's messages. The behaviour follows
  * SwarmKit's `manager/controlapi/{secret,config}.go`.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, invalidArgument } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { isUsedForBackups } from '../../store/backup-secrets.ts'
 import { fileReferences } from '../../store/specs/file-references.ts'
@@ -14,7 +14,7 @@ import { FILE_NAME_CHARACTERS_MAX, type FileRotation } from '../../store/tables/
 import { CONTENT, type Secret } from '../../store/tables/secrets.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { assertSpecSize } from '../model/entry-size.ts'
+import { assertSpecSize, updateAction } from '../model/entry-size.ts'
 import { unfinishedUpdates, describeUpdate } from '../state/unfinished-updates.ts'
 
 export type FileTable = 'secrets' | 'configs'
@@ -65,7 +65,7 @@ export function newFile(table: FileTable, { id, spec, content, rotation }: NewFi
   assertValidTemplating(noun, spec)
   if (content.length === 0 || content.length >= maxBytes) {
     const rule = `data must be larger than 0 and less than ${maxBytes} bytes`
-    throw new SwarmError('INVALID_ARGUMENT', `${noun} ${rule}`)
+    throw invalidArgument(`${noun} ${rule}`)
   }
   assertSpecSize(`${noun} ${spec.Name}`, spec)
   const common = { id, spec, ...withoutUndefined({ rotation }) }
@@ -100,8 +100,7 @@ export function updateFile(
     spec.Name === Name &&
     (spec.Templating === undefined || spec.Templating.Name === Templating?.Name) &&
     (content === undefined || hasContent(file, content))
-  if (!isUnchangedExceptLabels)
-    throw new SwarmError('INVALID_ARGUMENT', 'only updates to Labels are allowed')
+  if (!isUnchangedExceptLabels) throw invalidArgument('only updates to Labels are allowed')
   if (file.meta.version !== version) {
     throw new SwarmError('OUT_OF_SEQUENCE', 'update out of sequence')
   }
@@ -111,11 +110,8 @@ export function updateFile(
   return [rewriteFile({ ...file, spec: next })]
 }
 
-/** Stores a changed copy of a file, unless the file has changed since it was read. */
-export function rewriteFile({ meta: { version }, ...object }: StoredFile): Action {
-  return 'data' in object
-    ? { type: 'update', table: 'configs', object, version }
-    : { type: 'update', table: 'secrets', object, version }
+export function rewriteFile(file: StoredFile): Action {
+  return 'data' in file ? updateAction('configs', file) : updateAction('secrets', file)
 }
 
 /** Returns undefined for a secret that this node cannot decrypt. */
@@ -143,27 +139,27 @@ export function removeFile(store: StoreView, table: FileTable, file: StoredFile)
   if (users.length > 0) {
     const services = users.length === 1 ? 'service' : 'services'
     const usage = `is in use by the following ${services}: ${users.join(', ')}`
-    throw new SwarmError('INVALID_ARGUMENT', `${nounOf(table)} '${file.spec.Name}' ${usage}`)
+    throw invalidArgument(`${nounOf(table)} '${file.spec.Name}' ${usage}`)
   }
   if (isUsedForBackups(store, file.id, store.cluster()?.spec.Labels)) {
     const message = `secret '${file.spec.Name}' is in use by the backups of the swarm's state`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw invalidArgument(message)
   }
   const update = unfinishedUpdates(store).find(({ templates }) => templates.some(uses))
   if (update !== undefined) {
     const message = `${nounOf(table)} '${file.spec.Name}' is in use by ${describeUpdate(update)}`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw invalidArgument(message)
   }
   return [{ type: 'remove', table, id: file.id, version: file.meta.version }]
 }
 
 function assertValidName(name: string): void {
-  if (name === '') throw new SwarmError('INVALID_ARGUMENT', 'name must be provided')
+  if (name === '') throw invalidArgument('name must be provided')
   if (name.length <= FILE_NAME_CHARACTERS_MAX && NAME.test(name)) return
   const rule =
     `only ${FILE_NAME_CHARACTERS_MAX} [a-zA-Z0-9-_.] characters allowed, ` +
     'and the start and end character must be [a-zA-Z0-9]'
-  throw new SwarmError('INVALID_ARGUMENT', `invalid name, ${rule}`)
+  throw invalidArgument(`invalid name, ${rule}`)
 }
 
 /** Rejects unsupported template drivers and options. */

@@ -1,20 +1,19 @@
 /** Checks the networks that a service attaches to. */
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, invalidArgument } from '../../base/errors.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { isRemapped, remapConflict } from '../../store/specs/user-namespace.ts'
 import { isOnHostNetwork } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { INGRESS_NETWORK, customIngress } from '../allocator/ingress.ts'
 import { resolveAttachments, usesHostOrNone } from '../allocator/networks.ts'
+import { serviceError } from '../model/spec-errors.ts'
 
 /** @throws INVALID_ARGUMENT, NOT_FOUND */
 export function assertValidNetworks(store: StoreView, spec: ServiceSpec): void {
   const requested = spec.TaskTemplate.Networks ?? spec.Networks ?? []
   const { id, spec: { Name: name } = { Name: INGRESS_NETWORK } } = customIngress(store) ?? {}
   if (requested.some(({ Target: target }) => target === name || target === id)) {
-    const subject = `the ingress network "${name}"`
-    const message = `Service cannot be explicitly attached to ${subject}`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw invalidArgument(`Service cannot be explicitly attached to the ingress network "${name}"`)
   }
   const attachments = resolveAttachments(store, spec)
   if (typeof attachments === 'string') {
@@ -22,14 +21,13 @@ export function assertValidNetworks(store: StoreView, spec: ServiceSpec): void {
     throw new SwarmError(code, attachments)
   }
   if (usesHostOrNone(attachments)) assertNothingPublished(spec, attachments[0]?.networkId ?? '')
-  assertCanRemap(spec, isOnHostNetwork({ networks: attachments }))
-}
-
-function assertCanRemap({ Name: name, TaskTemplate: task }: ServiceSpec, isOnHost: boolean): void {
-  if (!isRemapped(task)) return
-  const conflict = remapConflict(task, { ...task.RunOptions, isOnHostNetwork: isOnHost })
-  if (conflict === undefined) return
-  throw new SwarmError('INVALID_ARGUMENT', `service "${name}": ${conflict}`)
+  const task = spec.TaskTemplate
+  const options = {
+    ...task.RunOptions,
+    isOnHostNetwork: isOnHostNetwork({ networks: attachments }),
+  }
+  const conflict = isRemapped(task) ? remapConflict(task, options) : undefined
+  if (conflict !== undefined) throw serviceError(spec, conflict)
 }
 
 /**
@@ -45,7 +43,7 @@ function assertNothingPublished(spec: ServiceSpec, networkId: string): void {
       host: "replicas listen on their node's ports directly",
       none: 'replicas cannot be reached',
     }[networkId]
-    const message = `service "${spec.Name}": port ${port.TargetPort} cannot be published`
-    throw new SwarmError('INVALID_ARGUMENT', `${message}: on network ${networkId} ${reason}`)
+    const problem = `port ${port.TargetPort} cannot be published`
+    throw serviceError(spec, `${problem}: on network ${networkId} ${reason}`)
   }
 }

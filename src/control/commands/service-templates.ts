@@ -4,7 +4,7 @@
  * the first and the last slot on at least one node. A node label that is missing on a node without
  * a task gives only a warning, because nodes are often labelled after the service is deployed.
  */
-import { SwarmError, invalidArgument } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { byName, nameList } from '../../base/wording.ts'
 import { features, requiredRelease } from '../../store/features.ts'
 import type { FileReference } from '../../store/specs/file-references.ts'
@@ -25,7 +25,8 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import { replicasOf } from '../model/service-mode.ts'
-import { meetsConstraintExpressions } from '../model/constraints.ts'
+import { meetsPlacement } from '../model/constraints.ts'
+import { serviceError } from '../model/spec-errors.ts'
 import { shouldRun } from '../model/task-state.ts'
 import { contentOf } from './secret-commands.ts'
 
@@ -54,7 +55,7 @@ export function assertValidTemplates(
   const problem = problems.find((candidate) => !existing.includes(candidate))
   if (problem === undefined) return
   const advice = isNodeLabelProblem(problem) ? '' : `; ${LITERAL_BRACES_ADVICE}`
-  throw invalidArgument(`service "${spec.Name}": ${problem}${advice}`)
+  throw serviceError(spec, `${problem}${advice}`)
 }
 
 function assertNodeLabelsAllowed(store: StoreView, spec: ServiceSpec, check: TemplateCheck): void {
@@ -62,8 +63,7 @@ function assertNodeLabelsAllowed(store: StoreView, spec: ServiceSpec, check: Tem
   if (!needsLabels(spec, fileReader(store, check))) return
   if (check.service && needsLabels(check.service.spec, fileReader(store, {}))) return
   const release = requiredRelease('nodeLabelTemplates')
-  throw new SwarmError(
-    'FAILED_PRECONDITION',
+  throw preconditionError(
     `service "${spec.Name}": node labels in templates need Skein ${release} or later on every ` +
       'node; to see which nodes are older, run: skein swarm upgrade',
   )
@@ -102,8 +102,7 @@ function hasLabel({ spec }: Node, label: string): boolean {
 }
 
 function eligibleNodes(store: StoreView, spec: ServiceSpec): readonly Node[] {
-  const { Constraints: constraints } = spec.TaskTemplate.Placement ?? {}
-  const nodes = store.list('nodes').filter((node) => meetsConstraintExpressions(constraints, node))
+  const nodes = store.list('nodes').filter((node) => meetsPlacement(spec.TaskTemplate, node))
   return isPerSite(store, spec) ? nodes.filter((node) => siteOf(node) !== '') : nodes
 }
 

@@ -1,5 +1,5 @@
 /** Checks a request for a service with `skein.replicas-per-site` against the rest of its spec. */
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { pluralise } from '../../base/wording.ts'
 import { AUTOSCALE_LABEL } from '../../store/specs/autoscale-policy.ts'
 import { SITE_LABEL, siteOf } from '../../store/specs/node-labels.ts'
@@ -14,14 +14,8 @@ import { sitesOf, siteState } from '../state/site-state.ts'
 import { isUnassigned, shouldRun } from '../model/task-state.ts'
 import { localMounts } from '../model/task-volumes.ts'
 
-/** @throws INVALID_ARGUMENT if the service has the label, and cannot have it */
-export function assertValidSites(store: StoreView, spec: ServiceSpec, current?: ServiceSpec): void {
-  const problem = perSiteProblem(store, spec, current)
-  if (problem !== undefined)
-    throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
-}
-
-function perSiteProblem(
+/** Returns why the service cannot have the label, if it has it. */
+export function perSiteProblem(
   store: StoreView,
   spec: ServiceSpec,
   current?: ServiceSpec,
@@ -57,7 +51,7 @@ interface SiteRequest {
 /** Refuses a request whose count would not be applied. @throws FAILED_PRECONDITION */
 export function assertSiteCountApplies(store: StoreView, request: SiteRequest): void {
   const conflict = countConflict(store, { ...request, hasCount: true })
-  if (conflict !== undefined) throw new SwarmError('FAILED_PRECONDITION', conflict)
+  if (conflict !== undefined) throw preconditionError(conflict)
 }
 
 function countConflict(store: StoreView, request: SiteRequest): string | undefined {

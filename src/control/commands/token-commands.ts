@@ -5,7 +5,7 @@ import { CANDIDATE, MANAGER_LABEL, nodeLabelProblem } from '../../store/specs/no
 import type { LabelledToken, LabelledTokenSpec } from '../../store/tables/labelled-tokens.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { assertSpecSize } from '../model/entry-size.ts'
+import { assertSpecSize, updateAction } from '../model/entry-size.ts'
 
 /** @throws INVALID_ARGUMENT */
 export function createLabelledToken(
@@ -22,15 +22,14 @@ export function createLabelledToken(
  * the time that it is applied.
  * @throws UNAUTHENTICATED if the token is used up; INVALID_ARGUMENT
  */
-export function useLabelledToken(store: StoreView, { meta, ...token }: LabelledToken): Action {
+export function useLabelledToken(store: StoreView, token: LabelledToken): Action {
   const { spec, uses } = token
   assertValidLabels(store, spec)
   if (uses >= (spec.MaxUses ?? Number.POSITIVE_INFINITY)) {
     const problem = `join token ${spec.Name}: used up (--max-uses ${spec.MaxUses})`
     throw new SwarmError('UNAUTHENTICATED', `${problem}; ask a manager for a new one`)
   }
-  const object = { ...token, uses: uses + 1 }
-  return { type: 'update', table: 'labelledTokens', object, version: meta.version }
+  return updateAction('labelledTokens', { ...token, uses: uses + 1 })
 }
 
 function assertValidLabels(store: StoreView, spec: LabelledTokenSpec): void {

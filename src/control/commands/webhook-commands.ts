@@ -6,6 +6,7 @@ import { sealedContent, unsealed } from '../../store/tables/secrets.ts'
 import { EMPTY_QUEUE, type Webhook, type WebhookSpec } from '../../store/tables/webhooks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
+import { updateAction } from '../model/entry-size.ts'
 
 /** Beyond this number of undelivered notices for a webhook, a new one displaces the oldest. */
 const NOTICES_MAX = 50
@@ -44,7 +45,7 @@ export function queueNotice(
   notice: Pick<Alert, 'kind' | 'subjectId' | 'subject' | 'state' | 'reason' | 'advice'>,
   at: string,
 ): Action[] {
-  return store.list('webhooks').flatMap(({ meta, ...webhook }): Action[] => {
+  return store.list('webhooks').flatMap((webhook): Action[] => {
     const displaced = store
       .find('alerts', 'webhookId', webhook.id)
       .filter(isNotice)
@@ -56,7 +57,7 @@ export function queueNotice(
     const times = { began: { sequence, at }, ended: { sequence, at } }
     const object = { id, webhookId: webhook.id, ...notice, recurrences: 0, ...times }
     return [
-      { type: 'update', table: 'webhooks', object: { ...webhook, queue }, version: meta.version },
+      updateAction('webhooks', { ...webhook, queue }),
       { type: 'create', table: 'alerts', object },
       ...displaced.map((old): Action => ({ type: 'remove', table: 'alerts', id: old.id })),
     ]

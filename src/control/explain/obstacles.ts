@@ -13,9 +13,9 @@ import { shouldRun } from '../model/task-state.ts'
 import {
   intendedLabelKey,
   maybeParseConstraints,
-  meetsConstraints,
   propertyReader,
   type Constraint,
+  meetsConstraintExpressions,
 } from '../model/constraints.ts'
 import { rejectingFilters, type TaskRequirements } from '../scheduler/filters.ts'
 import { hostPortKeys } from '../plan/node-usage.ts'
@@ -182,7 +182,7 @@ function constraints({ requirements, node }: Rejected): Finding[] {
     const remove = { type: 'remove-constraint', expression } as const
     const [constraint] = maybeParseConstraints([expression]) ?? []
     if (constraint === undefined) return finding(`${expression} is invalid`, remove, EFFORT.rule)
-    if (meetsConstraints([constraint], node)) return []
+    if (meetsConstraintExpressions([expression], node)) return []
     return {
       text: `needs ${expression}, but ${actualValue(constraint, node)}`,
       remedies: [...labelRemedies(constraint, node), { change: remove, effort: EFFORT.rule }],

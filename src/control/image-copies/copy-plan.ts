@@ -21,9 +21,9 @@ import type { Node } from '../../store/tables/nodes.ts'
 import { compareTaskStates } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { meetsConstraintExpressions } from '../model/constraints.ts'
-import { meetsPlatforms } from '../model/platforms.ts'
+import { meetsPlacement } from '../model/constraints.ts'
 import { isCanaryNode, isOnTrial, unpromotedSpec } from '../model/canaries.ts'
+import { meetsPlatforms } from '../model/eligible-nodes.ts'
 
 export const MANAGERS_MIN = 2
 export const COPIES_MIN = 3
@@ -56,7 +56,7 @@ interface NeededImage {
 }
 
 /**
- * Returns the actions that move the copies towards the desired state. The result is empty once that
+ * Returns the actions that bring the copies to the desired state. The result is empty once that
  * state is reached. The store may change between time slices, so the caller must plan again after
  * any commit.
  */
@@ -249,7 +249,7 @@ function isWithinCanaries(node: Node, { templates, trials }: NeededImage): boole
 
 /** Whether the constraints of any template that uses the image allow this node. */
 function couldRun(node: Node, { templates }: NeededImage): boolean {
-  return templates.some(({ Placement }) => meetsConstraintExpressions(Placement?.Constraints, node))
+  return templates.some((template) => meetsPlacement(template, node))
 }
 
 function hasOrIsFetching(byNode: ReadonlyMap<string, ImageStatus>, { id }: Node): boolean {

@@ -5,6 +5,7 @@
  */
 import { SwarmError, invalidArgument } from '../../base/errors.ts'
 import { isInRange, parseIpv4, parseIpv4Range } from '../../base/ipv4.ts'
+import type { TaskSpec } from '../../store/specs/spec.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 
 /** Maximum length of a constraint, in characters. */
@@ -54,17 +55,6 @@ function parseConstraint(text: string): Constraint {
   return { key, operator, value }
 }
 
-/** Whether `node` meets all of `constraints`. */
-export function meetsConstraints(constraints: readonly Constraint[], node: NodeFacts): boolean {
-  return constraintMatcher(constraints)(node)
-}
-
-/** Like {@link meetsConstraints}, but interprets the constraints only once for many nodes. */
-export function constraintMatcher(constraints: readonly Constraint[]): NodeMatcher {
-  const matchers = constraints.map(matcherOf)
-  return (node) => matchers.every((matches) => matches(node))
-}
-
 /** The matcher for each list of expressions, which all replicas of a service share. */
 const MATCHERS = new WeakMap<readonly string[], NodeMatcher>()
 
@@ -76,14 +66,19 @@ export function meetsConstraintExpressions(
   return expressionMatcher(expressions)(node)
 }
 
+/** Whether the node exists, and meets the template's constraints. */
+export function meetsPlacement(template: TaskSpec | undefined, node: Node | undefined): boolean {
+  return node !== undefined && expressionMatcher(template?.Placement?.Constraints)(node)
+}
+
 /** Like {@link meetsConstraintExpressions}, for many nodes. The list must never change. */
 export function expressionMatcher(expressions: readonly string[] | undefined): NodeMatcher {
   // Go clients send null for an empty list.
   if (!expressions?.length) return () => true
   let matcher = MATCHERS.get(expressions)
   if (matcher === undefined) {
-    const constraints = maybeParseConstraints(expressions)
-    matcher = constraints === undefined ? () => false : constraintMatcher(constraints)
+    const matchers = maybeParseConstraints(expressions)?.map(matcherOf) ?? [() => false]
+    matcher = (node) => matchers.every((matches) => matches(node))
     MATCHERS.set(expressions, matcher)
   }
   return matcher

@@ -10,7 +10,7 @@ import { packedLength } from '../../store/message-pack.ts'
 import type { PlainRecord } from '../../store/plain-value.ts'
 import type { TableName, Tables } from '../../store/tables.ts'
 import { secretsWithoutKeys, type Task } from '../../store/tables/tasks.ts'
-import { TRANSACTION_BYTES_MAX } from '../../store/transactions/transaction.ts'
+import { TRANSACTION_BYTES_MAX, type Action } from '../../store/transactions/transaction.ts'
 
 /** Maximum encoded size of a service, node, network or swarm spec: 500 KB. */
 const SPEC_BYTES_MAX = 500_000
@@ -52,6 +52,15 @@ export function toDraft(object: Tables[TableName]): object {
   if (!('previousSpec' in draft)) return draft
   const { previousSpec: _previousSpec, ...rest } = draft
   return rest
+}
+
+/**
+ * Returns an action that stores a changed copy of an object, unless the object has changed since it
+ * was read. The state machine sets a service's previous spec, which could overflow the entry.
+ */
+export function updateAction<T extends TableName>(table: T, object: Tables[T]): Action {
+  // A table's draft always matches one member of the union.
+  return { type: 'update', table, object: toDraft(object), version: object.meta.version } as Action
 }
 
 /** Caches the encoded sizes of specs, ports and networks, which many objects share. */

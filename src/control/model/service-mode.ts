@@ -1,6 +1,8 @@
 /** Reads the mode and the replica count from a service's spec. */
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { slotKeyOf } from './slot-index.ts'
 
 type ServiceMode = 'replicated' | 'global' | 'replicated-job' | 'global-job'
 
@@ -53,4 +55,13 @@ export function jobSize({ Mode: mode }: ServiceSpec): {
 /** Whether the service was restored from a backup, and must not start yet. */
 export function isOnHold({ awaitedVolumes, jobStatus }: Service): boolean {
   return awaitedVolumes !== undefined || jobStatus?.restored !== undefined
+}
+
+/** Counts the slots that have completed in the current iteration. */
+export function completedCount(service: Service, tasks: readonly Task[]): number {
+  const restored = service.jobStatus?.restored
+  if (restored !== undefined) return restored.completed
+  const current = tasks.filter((task) => task.jobIteration === iterationOf(service))
+  const completed = current.filter(({ status }) => status.state === 'complete')
+  return new Set(completed.map(slotKeyOf)).size
 }

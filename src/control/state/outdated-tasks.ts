@@ -5,7 +5,7 @@ import type { Service } from '../../store/tables/services.ts'
 import { compareTaskStates, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
-import { meetsConstraintExpressions } from '../model/constraints.ts'
+import { meetsPlacement } from '../model/constraints.ts'
 import { isUnassigned } from '../model/task-state.ts'
 import { hasSameContract } from '../model/task-contract.ts'
 import { isSameTemplate } from '../model/task-template.ts'
@@ -18,9 +18,7 @@ export function isDirty(store: Pick<StoreView, 'get'>, service: Service, task: T
   const template = service.spec.TaskTemplate
   if (isSameTemplate(task.spec, template)) return isPullingWithOldCredentials(task, template)
   if (!isSameTemplate(withoutPlacement(task.spec), withoutPlacement(template))) return true
-  if (isUnassigned(task)) return true
-  const node = store.get('nodes', task.nodeId)
-  return node === undefined || !meetsConstraintExpressions(template.Placement?.Constraints, node)
+  return isUnassigned(task) || !meetsPlacement(template, store.get('nodes', task.nodeId))
 }
 
 /**

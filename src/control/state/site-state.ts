@@ -4,7 +4,7 @@ import { siteOf } from '../../store/specs/node-labels.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
-import { meetsConstraintExpressions } from '../model/constraints.ts'
+import { meetsPlacement } from '../model/constraints.ts'
 import { isUsable } from '../model/node-condition.ts'
 import { nodesAt, siteOfSlot, type SiteView } from '../model/site-slots.ts'
 import { serviceOnNode } from '../model/canaries.ts'
@@ -21,7 +21,7 @@ type Subject = Service | Pick<Service, 'spec'>
 /** New constraints apply only to the canaries until they are promoted. */
 function suits(subject: Subject, node: Node): boolean {
   const { spec } = 'id' in subject ? serviceOnNode(subject, node) : subject
-  return meetsConstraintExpressions(spec.TaskTemplate.Placement?.Constraints, node)
+  return meetsPlacement(spec.TaskTemplate, node)
 }
 
 export function siteState(view: SiteView, subject: Subject, site: string): SiteState {

@@ -4,13 +4,14 @@
  * in memory, so a new leader starts counting again.
  */
 import { isDeepStrictEqual } from 'node:util'
+import { updateAction } from '../../control/model/entry-size.ts'
 import type { LoopBody, LoopContext } from '../../store/loops/loop.ts'
 import { SCHEDULE_OFF, jobSchedule } from '../../store/specs/job-schedule.ts'
 import { activeRun, type ScheduleStatus } from '../../store/tables/schedule-status.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Proposer } from '../../store/transactions/transaction.ts'
 import type { Change } from '../../store/view.ts'
-import { writeJobState, type JobState } from '../../control/commands/job-commands.ts'
+import type { JobState } from '../../control/commands/job-commands.ts'
 import { parseCron } from '../../formats/cron.ts'
 import { checkDependencies, type DependencyComponents } from './dependencies.ts'
 import { planSchedule, startOrWait, startableTime, type ScheduleInput } from './schedule-plan.ts'
@@ -123,7 +124,7 @@ export class ScheduleLoop implements LoopBody {
 
   async #propose(service: Service, state: JobState): Promise<void> {
     const { proposer, log, signal } = this.#components
-    await proposer.propose([writeJobState(service, state)], { signal })
+    await proposer.propose([updateAction('services', { ...service, ...state })], { signal })
     if (state.jobStatus === undefined) return
     const { iteration } = state.jobStatus
     log.info({ service: service.spec.Name, iteration }, 'started a scheduled run')

@@ -1,7 +1,7 @@
 import test from 'ava'
 import { Store } from '../../store/store.ts'
 import { nodeDraft, serviceSpec, writeTo } from '../../store/testing/fixtures.ts'
-import { sctpWarnings } from './sctp-ports.ts'
+import { sctpWarnings } from './network-warnings.ts'
 
 function createStore(...balancers: readonly string[]): Store {
   const store = new Store()

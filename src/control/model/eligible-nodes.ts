@@ -1,8 +1,25 @@
-/** Matches the platforms of an image against that of a node. */
-import type { Features } from '../../store/features.ts'
+/** Finds the nodes that suit a template, by their platforms and its constraints. */
+import { type Features, features } from '../../store/features.ts'
+import type { FormatSource } from '../../store/format.ts'
+import type { TaskSpec } from '../../store/specs/spec.ts'
 import { platformsOf, selectsWasmImage } from '../../store/specs/wasm-tasks.ts'
 import type { Node } from '../../store/tables/nodes.ts'
+import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
+import { serviceOnNode } from './canaries.ts'
+import { meetsPlacement } from './constraints.ts'
+import { isUsable } from './node-condition.ts'
+
+/** Whether the node should run a task of this global service. */
+export function isEligible(store: FormatSource, service: Service, node: Node): boolean {
+  return (
+    isUsable(node) && suitsTemplate(store, serviceOnNode(service, node).spec.TaskTemplate, node)
+  )
+}
+
+export function suitsTemplate(store: FormatSource, spec: TaskSpec, node: Node): boolean {
+  return meetsPlacement(spec, node) && meetsPlatforms({ spec }, node, features(store))
+}
 
 /**
  * Whether the image supports the node's platform. Kernel and Go architecture names are both
