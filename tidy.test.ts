@@ -226,6 +226,16 @@ const BANNED: readonly Ban[] = [
     instead: 'facts and rules only read the plan; return a step instead',
   },
   {
+    where: /^src\/control\/(?!volumes\/older-formats\.ts|commands\/|.*\.test\.ts|testing\/)/,
+    what: /\b(?:volumeIdentities|volumeMoves)\b|\.slotVolumes\b/,
+    instead: 'put what differs in formats 1 to 3 into volumes/older-formats.ts',
+  },
+  {
+    where: /^src\/control\/slot\/(?!apply\.ts|.*\.test\.ts)/,
+    what: /'slotVolumes'/,
+    instead: "read a slot's data through volumes/slot-data.ts",
+  },
+  {
     where: /^src\/raft\/core\//,
     what: /from 'node:|\b(?:Date\.now|Math\.random|setTimeout|setInterval|performance\.now|process\.)\b/,
     instead: 'raft/core is pure: take time, randomness and input as arguments',

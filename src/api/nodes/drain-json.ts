@@ -2,8 +2,8 @@
 import { hasStopped } from '../../control/model/node-condition.ts'
 import { shouldRun, withoutStandbys } from '../../control/model/task-state.ts'
 import { slotWait } from '../../control/slot/reason.ts'
-import { isMovable } from '../../control/volumes/move-steps.ts'
 import { moveText } from '../../control/volumes/move-text.ts'
+import { dataOfRecord } from '../../control/volumes/slot-data.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { holdsResources } from '../../store/tables/tasks.ts'
@@ -48,7 +48,7 @@ export function drainJson(store: StoreView, node: Node, wallMs: number): DrainJs
     .list('slotVolumes')
     .filter(({ serviceId }) => store.get('services', serviceId) !== undefined)
   const isMoving = (record: SlotVolumes): boolean =>
-    record.current.nodeId === node.id && isMovable(store, record)
+    record.current.nodeId === node.id && dataOfRecord(store, record)?.isMovable === true
   const Moving = records.filter(isMoving).map((record) => ({
     Name: nameOf(record),
     Volumes: record.current.volumes,

@@ -1,9 +1,9 @@
 /** Builds facts from the store. This is far cheaper than building the API's JSON. */
 import { serviceCounts } from '../../control/commands/commands.ts'
 import { isJob, iterationOf } from '../../control/model/service-mode.ts'
-import { siteCensus } from '../../control/state/site-counts.ts'
 import { taskWait } from '../../control/slot/reason.ts'
-import { moveNotice } from '../../control/volumes/volume-notices.ts'
+import { siteCensus } from '../../control/state/site-counts.ts'
+import { startNotice } from '../../control/volumes/volume-notices.ts'
 import { isStillManager, type Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -133,12 +133,12 @@ function isSuspect(store: StoreView, task: Task): boolean {
   const { state, err } = task.status
   if (state === 'shutdown') return false
   const isFine = state === 'running' || (state === 'complete' && task.jobIteration !== undefined)
-  return !isFine || err !== undefined || moveNotice(store, task) !== undefined
+  return !isFine || err !== undefined || startNotice(store, task) !== undefined
 }
 
 function taskFacts(store: StoreView, task: Task): TaskFacts {
   const { status, jobIteration } = task
-  const move = moveNotice(store, task)
+  const move = startNotice(store, task)
   const errors = [status.err, move?.message].filter((text) => text !== undefined)
   return {
     ID: task.id,

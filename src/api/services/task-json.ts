@@ -1,9 +1,9 @@
 /** Converts tasks to Docker's API format. Source: `npm run compare`, 256. */
+import type { SlotWait } from '../../control/slot/reason.ts'
 import type { Task, TaskState } from '../../store/tables/tasks.ts'
 import { INGRESS_NETWORK, customIngress } from '../../control/allocator/ingress.ts'
 import { driverOf } from '../../control/allocator/networks.ts'
-import type { SlotWait } from '../../control/slot/reason.ts'
-import { moveNotice } from '../../control/volumes/volume-notices.ts'
+import { startNotice } from '../../control/volumes/volume-notices.ts'
 import { hasIpv6, isIpv6Network } from '../../store/ipv6.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import { addressesOnNode } from '../../store/port-addresses.ts'
@@ -56,7 +56,7 @@ interface TaskView {
 export function taskJson(task: Task, store: StoreView, view: TaskView = {}): TaskJson {
   const { fetch, isUnknown, wait, slot = task.slot } = view
   const networks = taskNetworks(task, store)
-  const move = moveNotice(store, task)
+  const move = startNotice(store, task)
   return {
     ID: task.id,
     Version: { Index: task.meta.version },

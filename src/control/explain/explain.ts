@@ -19,12 +19,10 @@ import { waitingReason } from '../scheduler/home.ts'
 import { findHome } from '../scheduler/volume-placement.ts'
 import { siteCensus, totalCount } from '../state/site-counts.ts'
 import { finishedTask, isServing, listSlots } from '../state/slots.ts'
-import { completeCopies } from '../volumes/copy-records.ts'
-import { missingTrouble, waitingNote } from '../volumes/data-conflicts.ts'
 import { ageText, copyText } from '../volumes/move-text.ts'
 import { findAbsence, returnWait, waitsFor } from '../volumes/returning-nodes.ts'
-import { moveNotice } from '../volumes/volume-notices.ts'
-import { copyTrouble, moveTrouble } from '../volumes/volume-status.ts'
+import { dataOfService } from '../volumes/slot-data.ts'
+import { startNotice, volumeNotices } from '../volumes/volume-notices.ts'
 import { advise, type Advice } from './advice.ts'
 import { countAddresses, groupTasks, nextTask, type TaskGroup } from './demands.ts'
 import { readLoads, withoutTasks, type NodeLoad } from './node-load.ts'
@@ -256,24 +254,18 @@ function taskSummary(plan: Plan, task: Task): string {
 function volumeNotes(plan: Plan, service: Service, tasks: readonly Task[]): Note[] {
   const { store } = plan
   const bySlot = Map.groupBy(tasks, ({ slot }) => slot)
-  const records = store.find('slotVolumes', 'serviceId', service.id)
-  return records
-    .toSorted((a, b) => a.slot - b.slot)
-    .flatMap((record) => {
-      const [task] = bySlot.get(record.slot) ?? []
-      if (task === undefined) return []
-      const origin = record.usedCopy && moveNotice(store, task)
-      const existing = completeCopies(record).filter(
-        ({ nodeId }) => store.get('nodes', nodeId) !== undefined,
-      )
-      const copies = existing.map(({ nodeId, takenMs }) => {
-        const age = ageText(Date.parse(plan.context.at) - takenMs)
-        return { reason: `${copyText(store, record, nodeId)} is ${age} old` }
-      })
-      const troubles = [missingTrouble, waitingNote, moveTrouble, copyTrouble].flatMap(
-        (find) => find(store, service, record) ?? [],
-      )
-      const notes = [...(origin ? [{ reason: origin.message }] : []), ...troubles, ...copies]
-      return notes.map((note) => ({ ...note, tasks: [task] }))
+  const notices = Map.groupBy(volumeNotices(store, service, 'explain'), ({ slot }) => slot)
+  return dataOfService(store, service).flatMap(({ slot, record, copies }) => {
+    const [task] = bySlot.get(slot) ?? []
+    if (task === undefined) return []
+    const origin = record.usedCopy && startNotice(store, task)
+    const existing = copies.filter(({ nodeId }) => store.get('nodes', nodeId) !== undefined)
+    const ages = existing.map(({ nodeId, takenMs }) => {
+      const age = ageText(Date.parse(plan.context.at) - takenMs)
+      return { reason: `${copyText(store, record, nodeId)} is ${age} old` }
     })
+    const troubles = (notices.get(slot) ?? []).map(({ reason, advice }) => ({ reason, advice }))
+    const notes = [...(origin ? [{ reason: origin.message }] : []), ...troubles, ...ages]
+    return notes.map((note) => ({ ...note, tasks: [task] }))
+  })
 }

@@ -9,7 +9,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { at } from '../../base/assert.ts'
 import { buildRequirements } from '../scheduler/filters.ts'
 import { isDirty } from '../state/outdated-tasks.ts'
-import { policyOf } from '../volumes/volume-policy.ts'
+import { dataOfService } from '../volumes/slot-data.ts'
 import {
   changeText,
   changedLoad,
@@ -146,8 +146,8 @@ function escapes({ plan, service, demands }: Situation): Candidate[] {
   const isWaiting = onDrain !== 'leave' && !hasStandby && demands.some(({ isHome }) => isHome)
   // A partner's label, a failover limit or the swarm's setting would keep them waiting.
   const unpinned = { ...service, spec: changedSpec(service.spec, { type: 'unpin' }) }
-  const isFreed = plan.store.find('slotVolumes', 'serviceId', service.id).every((record) => {
-    const { waitsBecause, failoverDelayMs } = policyOf(plan, unpinned, record)
+  const isFreed = dataOfService(plan.store, unpinned).every(({ policy }) => {
+    const { waitsBecause, failoverDelayMs } = policy
     return waitsBecause === undefined && failoverDelayMs === 0
   })
   return isWaiting && isFreed ? [[{ change: { type: 'unpin' }, effort: EFFORT.dataLoss }]] : []

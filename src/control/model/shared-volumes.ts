@@ -8,18 +8,20 @@ import type { StoreView } from '../../store/view.ts'
 import { isUnassigned } from './task-state.ts'
 import { persistentMounts, volumeNames } from './task-volumes.ts'
 
+type Located = Pick<SlotVolumes, 'current'>
+
 export function overlaps(a: readonly string[], b: readonly string[]): boolean {
   return a.some((name) => b.includes(name))
 }
 
 /** Returns the sorted names of the volumes of all the records. */
-export function volumesOf(records: readonly SlotVolumes[]): string[] {
+export function volumesOf(records: readonly Located[]): string[] {
   return [...new Set(records.flatMap(({ current }) => current.volumes))].toSorted()
 }
 
 /** Groups the records of one node that share volumes, directly or through other records. */
-export function sharingGroups(records: readonly SlotVolumes[]): SlotVolumes[][] {
-  const groupOf = new Map<string, SlotVolumes[]>()
+export function sharingGroups<T extends Located>(records: readonly T[]): T[][] {
+  const groupOf = new Map<string, T[]>()
   for (const record of records) {
     const joined = new Set(record.current.volumes.map((name) => groupOf.get(name) ?? []))
     const group = [...[...joined].flat(), record]

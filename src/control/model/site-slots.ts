@@ -25,7 +25,7 @@ function layoutOf({ siteSlots = NO_SITES }: Pick<Service, 'siteSlots'>): Layout 
   return layout
 }
 
-function storeOf(view: SiteView): StoreView {
+export function storeOf(view: SiteView): StoreView {
   return 'store' in view ? view.store : view
 }
 

@@ -5,7 +5,7 @@
  */
 import { isSwarmError } from '../../base/errors.ts'
 import { NOT_ON_DISK, PER_NODE } from '../../store/specs/local-volume.ts'
-import type { Labels, MountSpec, TaskSpec } from '../../store/specs/spec.ts'
+import type { Labels, MountSpec, ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { expandTemplate, templateValues } from '../../store/specs/task-templates.ts'
@@ -35,12 +35,17 @@ export function localMounts(spec: TaskSpec): readonly MountSpec[] {
   )
 }
 
+/** Returns the names of the local volumes, without expanding their templates. */
+export function localVolumeNames({ TaskTemplate }: ServiceSpec): string[] {
+  return [...new Set(localMounts(TaskTemplate).map(({ Source: source = '' }) => source))]
+}
+
 /** Whether all local volumes can be copied. Sealed options count as tying a volume to its node. */
 export function isCopyable(spec: TaskSpec): boolean {
   if (spec.ContainerSpec.SealedOptions !== undefined) return false
-  return localMounts(spec).every((mount) => {
-    return Object.keys(driverOptions(mount)).length === 0 && !PER_NODE.test(mount.Source ?? '')
-  })
+  return localMounts(spec).every(
+    (mount) => !hasOptions(mount) && !PER_NODE.test(mount.Source ?? ''),
+  )
 }
 
 /** The `driver_opts` of a volume. */
@@ -48,9 +53,11 @@ export function driverOptions({ VolumeOptions }: MountSpec): Labels {
   return VolumeOptions?.DriverConfig?.Options ?? {}
 }
 
-/**
- * Returns the sorted volume names of `mounts`, with templates expanded for the task and its node.
- */
+export function hasOptions(mount: MountSpec): boolean {
+  return Object.keys(driverOptions(mount)).length > 0
+}
+
+/** Returns the sorted names of `mounts`, with templates expanded for the task and its node. */
 export function volumeNames(
   store: Pick<StoreView, 'get'>,
   task: Parameters<typeof templateValues>[0]['task'],

@@ -21,18 +21,19 @@ import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
 import type { SlotVolumes, VolumeMove } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Change, StoreView } from '../../store/view.ts'
-import { hasStopped } from '../model/node-condition.ts'
-import type { Plan } from '../plan/plan.ts'
-import type { NodeUsage } from '../plan/node-usage.ts'
-import { isPending, isUnassigned, shouldRun } from '../model/task-state.ts'
-import { changedRecords, withFields } from '../volumes/copy-records.ts'
-import { Destinations } from '../scheduler/destinations.ts'
-import { FAILED_NODES_MAX } from '../volumes/failed-moves.ts'
-import { isMovable } from '../volumes/move-steps.ts'
+import { hasStopped, isDrained, isUp } from '../model/node-condition.ts'
 import { overlaps, sharingGroups, usersOf } from '../model/shared-volumes.ts'
+import { isPending, isUnassigned, shouldRun } from '../model/task-state.ts'
 import { formatVolumes } from '../model/task-volumes.ts'
+import type { NodeUsage } from '../plan/node-usage.ts'
+import type { Plan } from '../plan/plan.ts'
+import { Destinations } from '../scheduler/destinations.ts'
 import { findFailover, mustMove } from '../scheduler/volume-placement.ts'
+import { changedRecords, withFields } from '../volumes/copy-records.ts'
+import { FAILED_NODES_MAX } from '../volumes/move-steps.ts'
 import { returnWait } from '../volumes/returning-nodes.ts'
+import { dataOfRecord } from '../volumes/slot-data.ts'
+import { liveTasks } from '../volumes/volume-records.ts'
 
 /** Examines only the nodes whose slots may have to move. */
 export class MovePlanner {
@@ -54,19 +55,25 @@ export class MovePlanner {
   }
 
   mark(nodeIds: Iterable<string>): void {
-    for (const nodeId of nodeIds) {
-      const records = this.#store.find('slotVolumes', 'nodeId', nodeId)
-      if (records.some((record) => this.#isRelevant(record))) this.#marked.add(nodeId)
-    }
+    for (const nodeId of nodeIds)
+      if (!this.#marked.has(nodeId) && this.#recordsOn(nodeId).length > 0) this.#marked.add(nodeId)
   }
 
   onChanges(changes: readonly Change[]): void {
     for (const nodeId of this.#active) this.#marked.add(nodeId)
     for (const change of changes) {
-      for (const record of this.#affectedRecords(change)) {
-        if (this.#isRelevant(record)) this.#marked.add(record.current.nodeId)
-      }
+      const { table, id, before, after } = change
+      if (table === 'nodes') this.mark([id])
+      if (table === 'tasks') this.#onTask(after ?? before)
+      // A slot's policy also depends on its partners, so any record of the node may be affected.
+      this.mark(changedRecords(this.#store, change).map(({ current }) => current.nodeId))
     }
+  }
+
+  #onTask(task: Task | undefined): void {
+    const record =
+      task && this.#store.get('slotVolumes', slotVolumesId(task.serviceName, task.slot))
+    if (record && this.#isRelevant(record)) this.#marked.add(record.current.nodeId)
   }
 
   /** Returns the IDs of the nodes that it has examined. */
@@ -75,37 +82,20 @@ export class MovePlanner {
     const nodeIds = [...this.#marked.union(this.#active)].toSorted()
     this.#marked.clear()
     const pass = new MovePass(plan)
-    for (const nodeId of nodeIds) {
-      const records = this.#store
-        .find('slotVolumes', 'nodeId', nodeId)
-        .filter((record) => this.#isRelevant(record))
-      setMember(this.#active, nodeId, pass.addNode(records))
-    }
+    for (const id of nodeIds) setMember(this.#active, id, pass.addNode(this.#recordsOn(id)))
     if (!plan.fitsAll(() => pass.planMoves())) this.mark(nodeIds)
     return nodeIds
   }
 
+  #recordsOn(nodeId: string): SlotVolumes[] {
+    return this.#store
+      .find('slotVolumes', 'nodeId', nodeId)
+      .filter((each) => this.#isRelevant(each))
+  }
+
   #isRelevant(record: SlotVolumes): boolean {
-    return (
-      (record.move ?? record.copies ?? record.isNewcomer) !== undefined ||
-      isMovable(this.#store, record)
-    )
-  }
-
-  #affectedRecords(change: Change): readonly SlotVolumes[] {
-    if (change.table === 'nodes') return this.#store.find('slotVolumes', 'nodeId', change.id)
-    if (change.table === 'tasks') return this.#recordOfTask(change)
-    // A slot's policy also depends on its partners.
-    const before = change.table === 'slotVolumes' ? (change.before ?? []) : []
-    return [changedRecords(this.#store, change), before].flat().flatMap(({ current }) => {
-      return this.#store.find('slotVolumes', 'nodeId', current.nodeId)
-    })
-  }
-
-  #recordOfTask({ table, before, after }: Change): readonly SlotVolumes[] {
-    const task = table === 'tasks' ? (after ?? before) : undefined
-    if (task === undefined) return []
-    return [this.#store.get('slotVolumes', slotVolumesId(task.serviceName, task.slot)) ?? []].flat()
+    if ((record.move ?? record.copies ?? record.isNewcomer) !== undefined) return true
+    return dataOfRecord(this.#store, record)?.isMovable === true
   }
 }
 
@@ -127,13 +117,13 @@ class MovePass {
 
   /** Takes the records of one node, and returns whether any of them is moving or waiting. */
   addNode(records: readonly SlotVolumes[]): boolean {
-    const movable = records.filter((record) => isMovable(this.#plan.store, record))
+    const movable = records.filter((record) => dataOfRecord(this.#plan.store, record)?.isMovable)
     const leaving = sharingGroups(movable).filter((group) => this.#mustLeave(group))
     const isLeaving = new Set(leaving.flat())
     this.#leaving.push(...leaving)
     this.#others.push(...records.filter((record) => !isLeaving.has(record)))
     const isWaiting = (record: SlotVolumes): boolean =>
-      record.move !== undefined || this.#liveTasks(record).some(isPending)
+      record.move !== undefined || liveTasks(this.#plan, record).some(isPending)
     return leaving.length > 0 || records.some(isWaiting)
   }
 
@@ -148,13 +138,11 @@ class MovePass {
 
   #mustLeave(group: readonly SlotVolumes[]): boolean {
     const { nodeId } = at(group, 0).current
-    const node = this.#plan.get('nodes', nodeId)
-    if (node === undefined || node.status.state === 'down') return false
-    if (group.some((record) => this.#hasStandby(record))) return false
-    const tasks = group.flatMap((record) => this.#liveTasks(record))
+    if (!isUp(this.#plan, nodeId) || group.some((record) => this.#hasStandby(record))) return false
+    const tasks = group.flatMap((record) => liveTasks(this.#plan, record))
     // A task that failed over while the node was down may be writing newer data.
     if (tasks.some((task) => !isUnassigned(task) && task.nodeId !== nodeId)) return false
-    if (node.spec.Availability === 'drain') return true
+    if (isDrained(this.#plan, nodeId)) return true
     return tasks.some((task) => isPending(task) && mustMove(this.#plan, task))
   }
 
@@ -166,7 +154,7 @@ class MovePass {
 
   #failover(record: SlotVolumes): VolumeMove | undefined {
     const { move } = record
-    const task = this.#liveTasks(record).findLast((live) => {
+    const task = liveTasks(this.#plan, record).findLast((live) => {
       return move?.phase === 'checked' || isPending(live)
     })
     const toNodeId = task && findFailover(this.#plan, task)?.nodeId
@@ -185,9 +173,8 @@ class MovePass {
       group.some(({ serviceId, slot }) => serviceId === task.serviceId && slot === task.slot)
     const users = usersOf(plan.store, nodeId, volumes).filter(shouldRun)
     const outsider = users.find((task) => !isMember(task))
-    if (outsider !== undefined && plan.get('nodes', nodeId)?.spec.Availability !== 'drain') {
+    if (outsider !== undefined && !isDrained(plan, nodeId))
       return blocked(`service ${outsider.serviceName} also uses ${formatVolumes(volumes)}`)
-    }
     const earlier = group.filter(isCopying).flatMap(({ move }) => move ?? [])
     const { toNodeId: earlierId, failedNodeIds } = earlier[0] ?? {}
     const toNodeId = this.#claimNode(destinations, earlierId, failedNodeIds)
@@ -229,10 +216,6 @@ class MovePass {
     const volumes = [...(this.#claims.get(id)?.volumes ?? []), ...destinations.volumes]
     this.#claims.set(id, { usage, volumes })
     return id
-  }
-
-  #liveTasks({ serviceId, slot }: SlotVolumes): readonly Task[] {
-    return this.#plan.slots.get(serviceId, slot)?.live ?? []
   }
 
   #write(record: SlotVolumes, move: VolumeMove | undefined): boolean {

@@ -333,7 +333,10 @@ export class Planner {
     const isSame =
       before?.state === after?.state && before?.version.volumeId === after?.version.volumeId
     if (volume === undefined || isSame) return
-    this.#markMounting([volume.name], siteOf(this.#components.store.get('nodes', volume.nodeId)))
+    const { store } = this.#components
+    this.#markMounting([volume.name], siteOf(store.get('nodes', volume.nodeId)))
+    for (const { id } of store.find('services', 'volume', volume.name))
+      this.#scheduler.queue.wake(id)
   }
 
   #onTask(before: Task | undefined, after: Task | undefined, nowMs: number): void {

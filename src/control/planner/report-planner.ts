@@ -1,28 +1,36 @@
 /** Brings the slots' records into line with the volumes that nodes report. */
 import { isDeepStrictEqual } from 'node:util'
-import { features } from '../../store/features.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
 import { includes } from '../../store/specs/volume-version.ts'
 import {
   slotVolumesId,
   type SlotVolumes,
   type VolumeClaim,
+  type VolumeCopy,
 } from '../../store/tables/slot-volumes.ts'
 import { lacksData } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy, type StoredVolume } from '../../store/tables/volumes.ts'
 import type { Change, StoreView } from '../../store/view.ts'
 import { isGone, isUp } from '../model/node-condition.ts'
-import type { Plan } from '../plan/plan.ts'
-import { pairAt } from '../state/pair-state.ts'
-import { noteKeptVolume } from '../volumes/pair-volumes.ts'
-import { shouldRun } from '../model/task-state.ts'
-import { claimsOf, reportOf, reportsNamed, substituteVolumeId } from '../volumes/claims.ts'
-import { withFields, withoutCopies } from '../volumes/copy-records.ts'
-import { recordsAfterMissedRun } from '../volumes/missed-runs.ts'
-import { maybeRelocate } from '../services/record-starts.ts'
-import { onRejoinedNode } from '../volumes/reported-volumes.ts'
+import { isJob } from '../model/service-mode.ts'
 import { ownersOf } from '../model/shared-volumes.ts'
+import { isUnassigned, shouldRun } from '../model/task-state.ts'
 import { hasStarted } from '../model/task-volumes.ts'
-import { strayTasks } from '../volumes/volume-records.ts'
+import type { Plan } from '../plan/plan.ts'
+import { maybeRelocate } from '../services/record-starts.ts'
+import { pairAt } from '../state/pair-state.ts'
+import {
+  claimsOf,
+  findLaterNodeId,
+  reportOf,
+  reportsNamed,
+  substituteVolumeId,
+} from '../volumes/claims.ts'
+import { ON_NEW_NODE, locationOn, withFields, withoutCopies } from '../volumes/copy-records.ts'
+import { noteKeptVolume } from '../volumes/pair-volumes.ts'
+import { onRejoinedNode } from '../volumes/reported-volumes.ts'
+import { dataOfRecord } from '../volumes/slot-data.ts'
+import { liveTasks, strayTasks, withCurrentLocation } from '../volumes/volume-records.ts'
 
 /** Maximum number of volume names that one pass examines. */
 const NAMES_PER_PASS = 200
@@ -50,7 +58,6 @@ export class ReportPlanner {
 
   onChanges(changes: readonly Change[]): void {
     const store = this.#store
-    if (!features(store).volumeIdentities) return
     this.#markIdleSlots(changes)
     for (const { table, id, before, after } of changes) {
       if (table === 'volumes') this.#marked.add((after ?? before)?.name ?? '')
@@ -98,18 +105,14 @@ function planName(plan: Plan, name: string): void {
 /** Returns false if the plan is full. */
 function maybeUpdate(plan: Plan, before: SlotVolumes, removed: readonly StoredVolume[]): boolean {
   const { store } = plan
-  const followed = recordsAfterMissedRun(plan, before)
+  const isPaired = pairAt(plan, before.current) !== undefined
+  const followed = isPaired ? [] : recordsAfterMissedRun(plan, before)
   if (followed.length > 0) return maybeRelocate(plan, followed)
   // A slot that has just started elsewhere stays there, and gets a notice.
-  const live = plan.slots.get(before.serviceId, before.slot)?.live ?? []
-  const isPaired = pairAt(plan, before.current) !== undefined
   let record =
-    isPaired || strayTasks(live, before).some(hasStarted) ? before : onRejoinedNode(store, before)
+    isPaired || strayTasks(plan, before).some(hasStarted) ? before : onRejoinedNode(store, before)
   for (const report of removed) record = afterRemoval(store, record, report)
-  const claims = claimsOf(record).map(
-    (claim) =>
-      (isPaired ? afterTurns(store, record, claim) : undefined) ?? advanced(store, record, claim),
-  )
+  const claims = claimsOf(record).map((claim) => advanced(store, record, claim, isPaired))
   if (!isDeepStrictEqual(claims, claimsOf(record))) record = { ...record, claims }
   record = withRejoinedLocations(store, withoutForeignCopies(store, withoutReplaced(plan, record)))
   if (isDeepStrictEqual(record, before)) return true
@@ -120,6 +123,54 @@ function maybeUpdate(plan: Plan, before: SlotVolumes, removed: readonly StoredVo
   }
   const isRelocated = record.current.nodeId !== before.current.nodeId
   return isRelocated ? maybeRelocate(plan, [record]) : plan.maybePut('slotVolumes', record)
+}
+
+/**
+ * Makes the records of a slot and its partners follow it if it has run on another node without the
+ * leader's knowledge: after a takeover in a pair that was removed before it could report, or when a
+ * new cluster was forced on an old replica. The old volumes are kept, and are reported if they may
+ * have other writes.
+ */
+function recordsAfterMissedRun(plan: Plan, record: SlotVolumes): SlotVolumes[] {
+  const nodeId = laterNodeId(plan.store, record)
+  if (nodeId === undefined) return []
+  const sharers = dataOfRecord(plan, record)?.sharers ?? []
+  const isAgreed = sharers.every((sharer) => {
+    return isJob(sharer.service.spec) || laterNodeId(plan.store, sharer.record) === nodeId
+  })
+  const group = [record, ...sharers.map((sharer) => sharer.record)]
+  // A task that has a node may be writing, unless it has reported that it waits for its data.
+  const tasks = group.flatMap((each) => liveTasks(plan, each))
+  if (!isAgreed || tasks.some((task) => !isUnassigned(task) && !lacksData(task))) return []
+  return group.map((each) => relocated(plan, each, nodeId))
+}
+
+function laterNodeId(store: StoreView, record: SlotVolumes): string | undefined {
+  const nodeIds = claimsOf(record).map((claim) => {
+    return findLaterNodeId(store, record, claim, reportOf(store, record.current.nodeId, claim.name))
+  })
+  return new Set(nodeIds).size === 1 ? nodeIds[0] : undefined
+}
+
+/** If the new node never returns, the slot fails over to the copies that it has made. */
+function relocated(plan: Plan, record: SlotVolumes, nodeId: string): SlotVolumes {
+  const { store } = plan
+  const { nodeId: oldId, volumes } = record.current
+  const reports = volumes.flatMap((name) => reportOf(store, oldId, name) ?? [])
+  const left = reports.filter(isUnchangedCopy).map(({ name, state, takenMs = 0 }): VolumeCopy => {
+    const copy = { nodeId: oldId, volume: name, sourceNodeId: nodeId, takenMs, index: store.index }
+    return state === 'leftover' ? { ...copy, isLeftover: true } : copy
+  })
+  const claims = claimsOf(record).map(({ name, version: claimed }) => {
+    const version = reports.find((report) => report.name === name)?.version ?? claimed
+    return { name, ...withoutUndefined({ version }) }
+  })
+  // A node that is down may have written more since its last report.
+  const isKnown = (isUp(plan, oldId) ? reports : left).length === volumes.length
+  const { current, abandoned } = withCurrentLocation(record, locationOn(store, nodeId, volumes))
+  const { copies = [] } = withoutCopies(record, nodeId, volumes)
+  const next = { ...record, current, claims, abandoned: isKnown ? record.abandoned : abandoned }
+  return withFields(next, { ...ON_NEW_NODE, copies: [...copies, ...left] })
 }
 
 /**
@@ -144,46 +195,33 @@ function afterRemoval(store: StoreView, record: SlotVolumes, removed: StoredVolu
  * Learns the version of a volume that is older than its identity, and follows the branches that
  * other tasks start on the slot's node, because a volume remembers only a few.
  */
-function advanced(store: StoreView, record: SlotVolumes, claim: VolumeClaim): VolumeClaim {
+function advanced(
+  store: StoreView,
+  record: SlotVolumes,
+  claim: VolumeClaim,
+  isPaired: boolean,
+): VolumeClaim {
   const { name, version: claimed, choice } = claim
   const report = reportOf(store, record.current.nodeId, name)
   if (report === undefined || isUnchangedCopy(report)) return claim
-  const { version } = report
-  if (choice !== undefined)
-    return isCarriedOut(store, record, claim, report) ? { name, version } : claim
-  const isKnown =
-    claimed === undefined
-      ? version.volumeId !== substituteVolumeId(store, record.id, name)
-      : version.branch !== claimed.branch && includes(version, claimed)
-  return isKnown ? { name, version } : claim
-}
-
-/** After two takeovers, the slot's node has a branch that may lack some of the claimed writes. */
-function afterTurns(
-  store: StoreView,
-  { current }: SlotVolumes,
-  { name, version: claimed, choice }: VolumeClaim,
-): VolumeClaim | undefined {
-  const report = reportOf(store, current.nodeId, name)
-  if (report?.state !== 'live' || claimed === undefined || choice !== undefined) return undefined
-  const { version } = report
-  const isOtherBranch = version.volumeId === claimed.volumeId && version.branch !== claimed.branch
-  return isOtherBranch && !includes(claimed, version) ? { name, version } : undefined
+  const { version, state } = report
+  const next = { name, version }
+  if (choice !== undefined) return isCarriedOut(store, claim, report) ? next : claim
+  if (claimed === undefined)
+    return version.volumeId === substituteVolumeId(store, record.id, name) ? claim : next
+  if (version.volumeId !== claimed.volumeId || version.branch === claimed.branch) return claim
+  // After two takeovers, the slot's node has a branch that may lack some of the claimed writes.
+  const isLaterTurn = isPaired && state === 'live' && !includes(claimed, version)
+  return isLaterTurn || includes(version, claimed) ? next : claim
 }
 
 /** Whether a partner has started on the volume that an operator chose for both. */
-function isCarriedOut(
-  store: StoreView,
-  { current }: SlotVolumes,
-  claim: VolumeClaim,
-  { version }: StoredVolume,
-): boolean {
+function isCarriedOut(store: StoreView, claim: VolumeClaim, report: StoredVolume): boolean {
+  const { nodeId, name, version } = report
   if (claim.choice === 'empty' && claim.version?.volumeId !== version.volumeId) return false
-  return ownersOf(store, current.nodeId, [claim.name])
+  return ownersOf(store, nodeId, [name])
     .flatMap(claimsOf)
-    .some(
-      (other) => other.choice === undefined && other.version && includes(version, other.version),
-    )
+    .some((other) => !other.choice && other.version && includes(version, other.version))
 }
 
 /** Forgets the copies from before format 4 that cannot be traced to the slot's volumes. */

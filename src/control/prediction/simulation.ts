@@ -14,16 +14,21 @@ import type { Task, TaskState, TaskStatus } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { Change, StoreView } from '../../store/view.ts'
 import { isReady } from '../model/node-condition.ts'
-import type { TaskQuery } from '../transfers/node-checks.ts'
 import type { FailureCounts } from '../plan/observations.ts'
 import { isReloading } from '../state/config-reload.ts'
 import { isJob, iterationOf } from '../model/service-mode.ts'
 import { isTrying } from '../state/pair-state.ts'
 import { isUnassigned, shouldRun } from '../model/task-state.ts'
 import { Planner } from '../planner/planner.ts'
+import type { TaskQuery } from '../transfers/interfaces.ts'
 import { writeRecords } from '../volumes/copy-records.ts'
-import { moveAfterFailure, rejectedTask } from '../volumes/failed-moves.ts'
-import { readySteps, recordsAfterStep, type MoveStep } from '../volumes/move-steps.ts'
+import {
+  moveAfterFailure,
+  readySteps,
+  recordsAfterStep,
+  rejectedTask,
+  type MoveStep,
+} from '../volumes/move-steps.ts'
 import type { ForkedStore } from './forked-store.ts'
 
 /** Returns the reason why a node would reject a task, as far as the store tells. */

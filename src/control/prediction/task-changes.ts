@@ -12,8 +12,8 @@ import { slotKeyOf } from '../model/slot-index.ts'
 import { isDirty } from '../state/outdated-tasks.ts'
 import { byAge, isUnassigned, shouldRun, withoutStandbys } from '../model/task-state.ts'
 import { reportOf } from '../volumes/claims.ts'
-import { policyOf } from '../volumes/volume-policy.ts'
-import { findSlotData, volumeView } from '../volumes/volume-records.ts'
+import { dataOfTask } from '../volumes/slot-data.ts'
+import { findSlotData } from '../volumes/volume-records.ts'
 
 export interface Timelines {
   readonly present: StoreView
@@ -140,16 +140,15 @@ function describeVolumes(
   { present, predicted }: Timelines,
   task: Task,
 ): Pick<TaskChange, 'leftBehind' | 'copyTakenMs' | 'takenAlong'> {
-  const before = findSlotData(volumeView(present), task)?.current
+  const before = findSlotData(present, task)?.current
   if (before === undefined || before.nodeId === task.nodeId) return {}
   if (present.get('tasks', task.id)?.standby !== undefined)
     return describeTakeover({ present, predicted }, task, before)
-  const after = findSlotData(volumeView(predicted), task)
+  const after = findSlotData(predicted, task)
   const { current, abandoned = [], usedCopy } = after ?? {}
   const isLeft =
     current?.nodeId !== task.nodeId || abandoned.some(({ nodeId }) => nodeId === before.nodeId)
-  const service = predicted.get('services', task.serviceId)
-  if (!isLeft && service && policyOf(volumeView(predicted), service, after).onDrain === 'move')
+  if (!isLeft && dataOfTask(predicted, task)?.policy.onDrain === 'move')
     return { takenAlong: before.volumes }
   return { leftBehind: before, ...(usedCopy && { copyTakenMs: usedCopy.takenMs }) }
 }

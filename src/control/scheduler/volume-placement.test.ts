@@ -10,8 +10,8 @@ import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { SECOND_NS, withImage, withMounts, volume, withTemplate } from '../testing/specs.ts'
 import { homeAt, isHomeReady } from './home.ts'
-import { acceptMoves } from '../volumes/volume-choices.ts'
-import { moveNotice } from '../volumes/volume-notices.ts'
+import { acceptNotices } from '../volumes/volume-choices.ts'
+import { startNotice } from '../volumes/volume-notices.ts'
 import { locationOf } from '../volumes/volume-records.ts'
 import { RELEASED_RECORDS_MAX } from '../services/record-starts.ts'
 
@@ -70,7 +70,7 @@ class Fixture {
   }
 
   get notice(): string | undefined {
-    return moveNotice(this.swarm.store, this.task)?.message
+    return startNotice(this.swarm.store, this.task)?.message
   }
 
   get waitingFor(): string | undefined {
@@ -168,7 +168,7 @@ test('every slot returns to its node after scaling to zero and a change of leade
     fixture.swarm.running(fixture.id).find(({ slot }) => slot === 1),
     'slot 1',
   )
-  t.regex(moveNotice(fixture.swarm.store, first)?.message ?? '', /host-n1 \(volume db-1\)$/)
+  t.regex(startNotice(fixture.swarm.store, first)?.message ?? '', /host-n1 \(volume db-1\)$/)
 })
 
 test('scaling down keeps the first slot, even while it waits for its node', async (t) => {
@@ -233,7 +233,7 @@ test('a task moves off a lost node for good, with a notice until the move is acc
   swarm.createService(onNode(serviceSpec('load', 9), 'n2'))
   await fixture.setAvailability('n0', 'drain')
   t.deepEqual([fixture.nodes, fixture.notice], [['n2'], `${notice} and node host-n0 (volume db)`])
-  swarm.write(acceptMoves(swarm.store, fixture.id))
+  swarm.write(acceptNotices(swarm.store, fixture.id))
   await fixture.update((spec) => withImage(spec, 'web:3'))
   t.deepEqual([fixture.nodes, fixture.notice], [['n2'], undefined])
 })
@@ -358,7 +358,7 @@ test('a task that is evicted before the leader has seen it run still leaves a re
   swarm.control.start()
   await swarm.settle(200)
   const task = defined(swarm.running(id)[0], 'a running task')
-  t.regex(moveNotice(swarm.store, task)?.message ?? '', /is on node host-n0/)
+  t.regex(startNotice(swarm.store, task)?.message ?? '', /is on node host-n0/)
 })
 
 test('a task that is evicted in a pass with no room for its record still leaves one', async (t) => {
@@ -377,7 +377,7 @@ test('a task that is evicted in a pass with no room for its record still leaves 
   swarm.control.start()
   await swarm.settle(300)
   const task = defined(swarm.running(id)[0], 'a running task')
-  t.regex(moveNotice(swarm.store, task)?.message ?? '', /is on node host-n0/)
+  t.regex(startNotice(swarm.store, task)?.message ?? '', /is on node host-n0/)
 })
 
 test('without volume records, the move of an evicted task is reported', async (t) => {

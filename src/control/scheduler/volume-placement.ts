@@ -1,253 +1,63 @@
 /**
  * Keeps a task on its home node, the node that holds its slot's data. The task is placed elsewhere
  * only if the home node is lost or drained, or would be unable to run the task even after the tasks
- * that are stopping there have stopped. Failures and rejections never move a task: most would recur
- * on any node, and an attempt that did succeed elsewhere would start without the data. A pinned
- * task never moves, and neither does one whose home only lacks a device, which may be back soon.
+ * that are stopping there have stopped. Failures and rejections never make a task leave: most would
+ * recur on any node, and an attempt that did succeed elsewhere would start without the data. A
+ * pinned task never leaves, nor does one whose home only lacks a device, which may be back soon.
  *
  * A task that takes its volumes along waits until they have a new home (`planner/move-planner.ts`).
  * Any other task that has to leave its home goes to the node with the newest copy, if there is one.
- * Services that share a volume have one policy (`volumes/volume-policy.ts`) and one home.
+ * Services that share a volume have one policy (`volumes/slot-data.ts`) and one home.
  */
-import type { DataPolicy } from '../../store/specs/data-policy.ts'
+import { nameList } from '../../base/wording.ts'
+import { requiredVolumes } from '../../store/specs/compose-mounts.ts'
+import { wantsStandby } from '../../store/specs/standby.ts'
 import { COPY_AGE_LABEL, FAILOVER_DELAY_LABEL } from '../../store/specs/volume-failover.ts'
 import type { Service } from '../../store/tables/services.ts'
-import type { SlotData } from '../../store/tables/slot-volumes.ts'
+import type { VolumeLocation } from '../../store/tables/slot-volumes.ts'
 import { isTerminal, lacksData, type Task } from '../../store/tables/tasks.ts'
-import { hasStopped, isLost, isUp } from '../model/node-condition.ts'
+import { isUnchangedCopy } from '../../store/tables/volumes.ts'
+import { hasStopped, isDrained, isGone, isLost, isUp } from '../model/node-condition.ts'
 import { isJob } from '../model/service-mode.ts'
-import { pairHome } from './pair-home.ts'
-import type { Plan } from '../plan/plan.ts'
-import { isPending, isUnassigned } from '../model/task-state.ts'
-import { startsAfresh } from '../volumes/claims.ts'
-import { completeCopies } from '../volumes/copy-records.ts'
-import { STILL_STOPPING, homeAt, waitingFor, type Home } from './home.ts'
-import { ageText, copyText, hostnameOf, moveText } from '../volumes/move-text.ts'
-import { allowsNode, partnersOf, sharersOf, type Partner } from '../volumes/partners.ts'
-import { requiredHome } from './required-volumes.ts'
 import { ownersOf } from '../model/shared-volumes.ts'
+import { nodesAt } from '../model/site-slots.ts'
+import { isPending, isUnassigned, shouldRun } from '../model/task-state.ts'
 import { formatVolumes, hasStarted } from '../model/task-volumes.ts'
-import { canGather, policyOf } from '../volumes/volume-policy.ts'
-import { findSlotData, hasLocalData, locationOf } from '../volumes/volume-records.ts'
+import type { Plan } from '../plan/plan.ts'
+import { pairAt, pairedSlot, reportsDueMs, takeoverDueMs } from '../state/pair-state.ts'
+import { reportOf, startsAfresh } from '../volumes/claims.ts'
+import { locationOn } from '../volumes/copy-records.ts'
+import { ageText, copyText, hostnameOf, moveText } from '../volumes/move-text.ts'
+import { allowsNode, canGather, partnersOf, type Partner } from '../volumes/partners.ts'
 import { returnWait } from '../volumes/returning-nodes.ts'
-
-/** A task whose slot has data. */
-interface Claimant {
-  readonly plan: Plan
-  readonly service: Service
-  readonly task: Task
-  readonly data: SlotData
-  readonly policy: DataPolicy
-  /** The node that has the data. */
-  readonly home: Home
-}
-
-function claimant(plan: Plan, task: Task, data = findSlotData(plan, task)): Claimant | undefined {
-  const service = plan.get('services', task.serviceId)
-  return service && data && claimantOf(plan, service, task, data)
-}
-
-function claimantOf(plan: Plan, service: Service, task: Task, data: SlotData): Claimant {
-  const home = homeAt(plan, service, task, data.current)
-  return { plan, service, task, data, home, policy: policyOf(plan, service, data) }
-}
+import { dataOfTask, policyOf, type TaskData } from '../volumes/slot-data.ts'
+import { hasLocalData, liveTasks, locationOf, tasksOfSlot } from '../volumes/volume-records.ts'
+import { STILL_STOPPING, homeAt, waitingFor, type Home } from './home.ts'
 
 /** Returns the task's home, or undefined if the task may be assigned to any node. */
 export function findHome(plan: Plan, service: Service, task: Task): Home | undefined {
-  const paired = pairHome(plan, service, task)
+  const data = dataOfTask(plan, task, service)
+  const search = new HomeSearch(plan, service, task)
+  const paired = search.pairHome(data)
   if (paired !== undefined || !hasLocalData(plan, task)) return paired
-  const data = findSlotData(plan, task)
-  if (data === undefined) return firstHome(plan, service, task) ?? requiredHome(plan, service, task)
-  const slot = claimantOf(plan, service, task, data)
-  return movingHome(slot) ?? (mayLeave(slot) ? nextHome(slot) : stayingHome(slot))
-}
-
-function movingHome({ plan, data, home }: Claimant): Home | undefined {
-  const { phase, toNodeId = '' } = data.move ?? {}
-  if (phase !== 'blocked' && phase !== 'first-copy' && phase !== 'final-copy') return undefined
-  const reason = moveText(plan.store, data)
-  return { ...home, obstacle: reason, reason, ...(toNodeId !== '' && { nextNodeId: toNodeId }) }
-}
-
-/** Returns where a task continues that cannot use its home, or undefined to start it empty. */
-function nextHome(slot: Claimant): Home | undefined {
-  const { plan, service, task, home, policy } = slot
-  const other = followPartner(slot) ?? startingHome(plan, service, task) ?? copyHome(slot)
-  if (other === undefined && home.obstacle === undefined) return home
-  if (other === undefined && policy.onLoss !== 'copy-or-empty') return awaitedHome(slot)
-  const next = delayedHome(slot) ?? other
-  return startsAfresh(slot.data) ? next : (next ?? requiredHome(plan, service, task))
-}
-
-function mayLeave({ plan, service, task, data, home, policy }: Claimant): boolean {
-  if (pairHome(plan, service, task) !== undefined) return false
-  if (policy.onDrain === 'wait' || home.isTemporary === true) return false
-  if (home.obstacle === undefined) return data.isMissing === true
-  // Without its volumes, a partner that leaves a full node would work on other files.
-  const isTied = policy.onDrain !== 'move' && sharersOf(plan, service.spec, data).length > 0
-  return !(isTied && home.lacksCapacity === true)
-}
-
-function stayingHome({ home, policy }: Claimant): Home {
-  if (home.obstacle === undefined || home.isTemporary === true || policy.onDrain !== 'wait')
-    return home
-  return { ...home, reason: `${waitingFor(home)} (${policy.waitsBecause}): ${home.obstacle}` }
-}
-
-/** Returns the home of a task that can neither run there nor start without its data. */
-function awaitedHome(slot: Claimant): Home {
-  const { plan, data, home, policy } = slot
-  if (policy.onDrain === 'move' && isUp(plan, home.nodeId))
-    return { ...home, reason: moveText(plan.store, data) }
-  const isTooOld = newestUsableCopy({ ...slot, policy: { ...policy, maxCopyAgeMs: Infinity } })
-  const limit = `${COPY_AGE_LABEL}=${ageText(policy.maxCopyAgeMs)}`
-  const note = isTooOld ? `, and ${copyText(plan, data, isTooOld.nodeId)} exceeds ${limit}` : ''
-  return {
-    ...home,
-    reason: `${waitingFor(home)} (${policy.waitsBecause}): ${home.obstacle}${note}`,
-  }
-}
-
-/** Returns the home while its node is down, until the task has waited for the failover delay. */
-function delayedHome({ plan, task, home, policy }: Claimant): Home | undefined {
-  const { failoverDelayMs: delayMs } = policy
-  if (delayMs === 0 || plan.get('nodes', home.nodeId)?.status.state !== 'down') return undefined
-  const { nowMs, at, observations } = plan.context
-  const waitedMs = observations
-    ? nowMs - observations.firstSeenMs(task.id)
-    : Date.parse(at) - Date.parse(task.meta.createdAt)
-  // The leader has not observed a task that this plan has created.
-  const leftMs = plan.store.get('tasks', task.id) ? delayMs - waitedMs : delayMs
-  if (leftMs <= 0) return undefined
-  const label = `${FAILOVER_DELAY_LABEL}=${ageText(delayMs)}`
-  const reason = `${waitingFor(home)} (${label}): ${home.obstacle}`
-  return { ...home, reason, retryAtMs: nowMs + leftMs }
-}
-
-/** If a drain must lose no write, an evicted first task is awaited, because it may have written. */
-function firstHome(plan: Plan, service: Service, task: Task): Home | undefined {
-  const isStrict = policyOf(plan, service, undefined).onDrain !== 'leave'
-  const [evicted] = isStrict ? startingHomes(plan, service, task) : []
-  return (
-    startingHome(plan, service, task) ??
-    (evicted && { ...evicted, reason: STILL_STOPPING }) ??
-    partnerHome(plan, service, task)
-  )
-}
-
-function startingHome(plan: Plan, service: Service, task: Task): Home | undefined {
-  return startingHomes(plan, service, task).find(({ obstacle }) => obstacle === undefined)
-}
-
-/** Returns the nodes of the slot's other tasks that are starting, and may already be writing. */
-function startingHomes(plan: Plan, service: Service, task: Task): Home[] {
-  return plan
-    .tasksOfSlot(task)
-    .filter((other) => !hasStarted(other) && !hasStopped(plan, other) && hasLocalData(plan, other))
-    .filter((other) => !lacksData(other))
-    .map((other) => homeAt(plan, service, task, locationOf(plan, other)))
-}
-
-/** Returns the node on which a partner is about to create the volume. */
-function partnerHome(plan: Plan, service: Service, task: Task): Home | undefined {
-  const partners = partnersOf(plan, service.spec, locationOf(plan, task).volumes, task.site)
-  const homes = partners
-    .flatMap((partner) => placedTasks(plan, partner))
-    .map(({ nodeId }) => homeAt(plan, service, task, locationOf(plan, { ...task, nodeId })))
-  const home = homes.find(({ obstacle, lacksCapacity }) => !obstacle || lacksCapacity === true)
-  const [first] = homes
-  if (home !== undefined || first === undefined) return home
-  // Once the partner has a record, its volumes can move to a node that suits both.
-  const specs = [service, ...partners.map((partner) => partner.service)].map(({ spec }) => spec)
-  if (allowsNode(plan, service, first.nodeId) || !canGather(plan.store, specs, task.site))
-    return undefined
-  const volumes = formatVolumes(first.volumes)
-  return {
-    ...first,
-    reason: `waiting for another service to create ${volumes} on ${first.hostname}`,
-  }
-}
-
-function placedTasks(plan: Plan, { service, slot }: Partner): Task[] {
-  const live = plan.slots.get(service.id, slot)?.live ?? []
-  return live.filter((task) => !isUnassigned(task) && !isLost(plan, task))
-}
-
-/**
- * Makes the task wait while a partner is finding their next node. Once that partner has started,
- * the slot's record follows it (`services/record-starts.ts`).
- */
-function followPartner(slot: Claimant): Home | undefined {
-  const { plan, service, data, home } = slot
-  const hasCopy = newestUsableCopy(slot) !== undefined
-  for (const sharer of sharersOf(plan, service.spec, data)) {
-    const placed = placedTasks(plan, sharer).find(({ nodeId }) => nodeId !== home.nodeId)
-    const pending = plan.slots.get(sharer.service.id, sharer.slot)?.live.findLast(isPending)
-    const copy =
-      hasCopy || !sharer.record.copies ? undefined : pending && findFailover(plan, pending)
-    const nextNodeId = placed?.nodeId ?? copy?.nodeId
-    if (nextNodeId === undefined || !allowsNode(plan, service, nextNodeId)) continue
-    const reason =
-      `waiting for service ${sharer.service.spec.Name}, which shares ` +
-      `${formatVolumes(data.current.volumes)}, to start on node ${hostnameOf(plan, nextNodeId)}`
-    return { ...home, obstacle: reason, reason, nextNodeId }
-  }
-  return undefined
-}
-
-/** The task waits until the node has confirmed that its copy is still there, and unchanged. */
-function copyHome(slot: Claimant): Home | undefined {
-  const { plan, data } = slot
-  const home = newestUsableCopy(slot)
-  if (home === undefined) return undefined
-  const wait = returnWait(plan, slot.task, home.nodeId)
-  if (wait !== undefined) return { ...slot.home, reason: wait }
-  const { phase, error } = data.move?.toNodeId === home.nodeId ? data.move : {}
-  if (phase === 'checked') return home
-  const copy = copyText(plan, data, home.nodeId)
-  const reason = `checking ${copy}${error === undefined ? '' : `: ${error}`}`
-  return { ...home, obstacle: reason, reason, nextNodeId: home.nodeId }
-}
-
-/** Prefers the copy that has been checked, and then those on nodes that suit the partners too. */
-function newestUsableCopy({ plan, service, task, data, policy }: Claimant): Home | undefined {
-  const { nodeId: fromNodeId, volumes } = data.current
-  // A drain promises that no write is lost, even if the node goes down before it has finished.
-  const isDrained = plan.get('nodes', fromNodeId)?.spec.Availability === 'drain'
-  const canMove = data.isMissing !== true && (isDrained || isUp(plan, fromNodeId))
-  if (policy.onDrain === 'move' && canMove) return undefined
-  if (policy.onLoss === 'wait' || startsAfresh(data)) return undefined
-  const checkedId = data.move?.phase === 'checked' ? data.move.toNodeId : undefined
-  const oldestMs = Date.parse(plan.context.at) - policy.maxCopyAgeMs
-  const sharers = sharersOf(plan, service.spec, data)
-  const rank = ({ nodeId }: { readonly nodeId: string }): number => {
-    if (nodeId === checkedId) return 0
-    return sharers.every((sharer) => allowsNode(plan, sharer.service, nodeId)) ? 1 : 2
-  }
-  return completeCopies(data)
-    .filter(({ nodeId, takenMs, isLeftover }) => {
-      if (isLeftover === true && !policy.acceptsLeftovers) return false
-      if (nodeId === checkedId) return true
-      return takenMs >= oldestMs && ownersOf(plan.store, nodeId, volumes).length === 0
-    })
-    .toSorted((a, b) => rank(a) - rank(b))
-    .map(({ nodeId }) => homeAt(plan, service, task, locationOf(plan, { ...task, nodeId })))
-    .find(({ obstacle }) => obstacle === undefined)
+  return data === undefined ? search.firstHome() : search.dataHome(data)
 }
 
 /** Returns the node with the copy that the task should continue with, if it needs one. */
-export function findFailover(plan: Plan, task: Task, data?: SlotData): Home | undefined {
-  const slot = claimant(plan, task, data)
-  return slot && mayLeave(slot) ? newestUsableCopy(slot) : undefined
+export function findFailover(
+  plan: Plan,
+  task: Task,
+  data = dataOfTask(plan, task),
+): Home | undefined {
+  const search = data && new HomeSearch(plan, data.service, task)
+  return data && search?.isFree(data) ? search.usableCopy(data) : undefined
 }
 
 /** Whether the task cannot run on the node with its volumes, and takes them along from there. */
-export function mustMove(plan: Plan, task: Task): boolean {
-  const [service, data] = [plan.get('services', task.serviceId), findSlotData(plan, task)]
-  if (service === undefined || data === undefined || data.isMissing === true) return false
-  if (policyOf(plan, service, data).onDrain !== 'move' || !isUp(plan, data.current.nodeId))
-    return false
-  return mayLeave(claimantOf(plan, service, task, data))
+export function mustMove(plan: Plan, task: Task, data = dataOfTask(plan, task)): boolean {
+  if (data === undefined || data.record.isMissing === true) return false
+  if (data.policy.onDrain !== 'move' || !isUp(plan, data.current.nodeId)) return false
+  return new HomeSearch(plan, data.service, task).isFree(data)
 }
 
 /**
@@ -257,17 +67,290 @@ export function mustMove(plan: Plan, task: Task): boolean {
 export function runsDuringMove(plan: Plan, service: Service, task: Task): boolean {
   if (isJob(service.spec) || task.desiredState !== 'running' || isTerminal(task.status.state))
     return false
-  const data = findSlotData(plan, task)
+  const data = dataOfTask(plan, task)
   if (data?.current.nodeId !== task.nodeId || data.move?.phase === 'final-copy') return false
-  const { specVersion, spec } = service
-  const next = { ...task, specVersion, spec: spec.TaskTemplate }
-  return findSlotData(plan, next)?.current.nodeId === task.nodeId && mustMove(plan, next)
+  const next = { ...task, specVersion: service.specVersion, spec: service.spec.TaskTemplate }
+  const nextData = dataOfTask(plan, next)
+  return nextData?.current.nodeId === task.nodeId && mustMove(plan, next, nextData)
+}
+
+class HomeSearch {
+  readonly #plan: Plan
+  readonly #service: Service
+  readonly #task: Task
+
+  constructor(plan: Plan, service: Service, task: Task) {
+    this.#plan = plan
+    this.#service = service
+    this.#task = task
+  }
+
+  dataHome(data: TaskData): Home | undefined {
+    const { move, policy } = data
+    const home = this.#at(data.current)
+    if (move !== undefined && move.phase !== 'checking' && move.phase !== 'checked') {
+      const held = heldAt(home, moveText(data.store, data.record))
+      return move.toNodeId === '' ? held : { ...held, nextNodeId: move.toNodeId }
+    }
+    if (mayLeave(data, home)) return this.#nextHome(data, home)
+    const isPinned = home.obstacle && !home.isTemporary && policy.onDrain === 'wait'
+    return isPinned ? { ...home, reason: waitText(home, policy.waitsBecause) } : home
+  }
+
+  /** Returns where a task continues that cannot use its home, or undefined to start it empty. */
+  #nextHome(data: TaskData, home: Home): Home | undefined {
+    const other =
+      this.#followPartner(data, home) ??
+      this.#startingHomes().find(isSuitable) ??
+      this.#copyHome(data, home)
+    if (other === undefined && isSuitable(home)) return home
+    if (other === undefined && data.policy.onLoss !== 'copy-or-empty')
+      return this.#awaitedHome(data, home)
+    const next = this.#delayedHome(data, home) ?? other
+    return startsAfresh(data.record) ? next : (next ?? this.#requiredHome())
+  }
+
+  /** Whether the task leaves the node that has its data, and no pair holds it back. */
+  isFree(data: TaskData): boolean {
+    return this.pairHome(data) === undefined && mayLeave(data, this.#at(data.current))
+  }
+
+  /** Returns the home of a task that can neither run there nor start without its data. */
+  #awaitedHome(data: TaskData, home: Home): Home {
+    const { store, record, policy } = data
+    if (policy.onDrain === 'move' && isUp(this.#plan, home.nodeId))
+      return { ...home, reason: moveText(store, record) }
+    const tooOld = this.usableCopy(data, Infinity)
+    const limit = `${COPY_AGE_LABEL}=${ageText(policy.maxCopyAgeMs)}`
+    const note = tooOld ? `, and ${copyText(store, record, tooOld.nodeId)} exceeds ${limit}` : ''
+    return { ...home, reason: waitText(home, policy.waitsBecause) + note }
+  }
+
+  /** Returns the home while its node is down, until the task has waited for the failover delay. */
+  #delayedHome({ store, node, policy }: TaskData, home: Home): Home | undefined {
+    const { failoverDelayMs: delayMs } = policy
+    if (delayMs === 0 || node?.status.state !== 'down') return undefined
+    const [{ nowMs, at, observations }, { id, meta }] = [this.#plan.context, this.#task]
+    const waitedMs = observations
+      ? nowMs - observations.firstSeenMs(id)
+      : Date.parse(at) - Date.parse(meta.createdAt)
+    // The leader has not observed a task that this plan has created.
+    const leftMs = store.get('tasks', id) ? delayMs - waitedMs : delayMs
+    if (leftMs <= 0) return undefined
+    const reason = waitText(home, `${FAILOVER_DELAY_LABEL}=${ageText(delayMs)}`)
+    return { ...home, reason, retryAtMs: nowMs + leftMs }
+  }
+
+  /**
+   * Makes the task wait while a partner is finding their next node. Once that partner has started,
+   * the slot's record follows it (`services/record-starts.ts`).
+   */
+  #followPartner(data: TaskData, home: Home): Home | undefined {
+    const plan = this.#plan
+    for (const { service, record } of data.sharers) {
+      const placed = placedTasks(plan, record).find(({ nodeId }) => nodeId !== home.nodeId)
+      const pending = liveTasks(plan, record).findLast(isPending)
+      const copy =
+        record.copies && pending && !this.usableCopy(data) ? findFailover(plan, pending) : undefined
+      const nextNodeId = placed?.nodeId ?? copy?.nodeId
+      if (nextNodeId === undefined || !allowsNode(plan, this.#service, nextNodeId)) continue
+      const reason =
+        `waiting for service ${service.spec.Name}, which shares ` +
+        `${formatVolumes(home.volumes)}, to start on node ${hostnameOf(plan, nextNodeId)}`
+      return { ...heldAt(home, reason), nextNodeId }
+    }
+    return undefined
+  }
+
+  /** The task waits until the node has confirmed that its copy is still there, and unchanged. */
+  #copyHome(data: TaskData, home: Home): Home | undefined {
+    const copy = this.usableCopy(data)
+    if (copy === undefined) return undefined
+    const wait = returnWait(this.#plan, this.#task, copy.nodeId)
+    if (wait !== undefined) return { ...home, reason: wait }
+    if (data.isFailingOverTo(copy.nodeId)) return copy
+    const { error } = data.move?.toNodeId === copy.nodeId ? data.move : {}
+    const check = `checking ${copyText(data.store, data.record, copy.nodeId)}`
+    const reason = error === undefined ? check : `${check}: ${error}`
+    return { ...heldAt(copy, reason), nextNodeId: copy.nodeId }
+  }
+
+  /** Prefers the copy that has been checked, then those that suit the partners, then the newest. */
+  usableCopy(data: TaskData, maxAgeMs = data.policy.maxCopyAgeMs): Home | undefined {
+    const [plan, { current, record, policy }] = [this.#plan, data]
+    // A drain promises that no write is lost, even if the node goes down before it has finished.
+    const canMove = isDrained(plan, current.nodeId) || isUp(plan, current.nodeId)
+    if (policy.onDrain === 'move' && canMove && record.isMissing !== true) return undefined
+    if (policy.onLoss === 'wait' || startsAfresh(record)) return undefined
+    const oldestMs = Date.parse(plan.context.at) - maxAgeMs
+    const rank = (nodeId: string): number => {
+      if (data.isFailingOverTo(nodeId)) return 0
+      return data.sharers.every(({ service }) => allowsNode(plan, service, nodeId)) ? 1 : 2
+    }
+    return data.copies
+      .filter(({ nodeId, takenMs, isLeftover }) => {
+        if (isLeftover === true && !policy.acceptsLeftovers) return false
+        if (data.isFailingOverTo(nodeId)) return true
+        return takenMs >= oldestMs && ownersOf(plan.store, nodeId, current.volumes).length === 0
+      })
+      .toSorted((a, b) => rank(a.nodeId) - rank(b.nodeId))
+      .map(({ nodeId }) => this.#on(nodeId))
+      .find(isSuitable)
+  }
+
+  /** Returns the home of a task whose slot has no data yet. */
+  firstHome(): Home | undefined {
+    const homes = this.#startingHomes()
+    // If a drain must lose no write, an evicted task is awaited, because it may have written.
+    const [evicted] = policyOf(this.#plan.store, this.#service).onDrain === 'leave' ? [] : homes
+    const own = homes.find(isSuitable) ?? (evicted && { ...evicted, reason: STILL_STOPPING })
+    return own ?? this.#partnerHome() ?? this.#requiredHome()
+  }
+
+  /** Returns the nodes of the slot's other tasks that are starting, and may already be writing. */
+  #startingHomes(): Home[] {
+    const plan = this.#plan
+    return tasksOfSlot(plan, this.#task)
+      .filter((other) => !hasStarted(other) && !hasStopped(plan, other))
+      .filter((other) => hasLocalData(plan, other) && !lacksData(other))
+      .map((other) => this.#at(locationOf(plan, other)))
+  }
+
+  /** Returns the node on which a partner is about to create the volume. */
+  #partnerHome(): Home | undefined {
+    const [plan, own, partners] = [this.#plan, this.#service, this.#partners()]
+    const homes = partners
+      .flatMap(({ service, slot }) => placedTasks(plan, { serviceId: service.id, slot }))
+      .map(({ nodeId }) => this.#on(nodeId))
+    const home = homes.find(({ obstacle, lacksCapacity }) => !obstacle || lacksCapacity === true)
+    const [first] = homes
+    if (home !== undefined || first === undefined) return home
+    // Once the partner has a record, its volumes can move to a node that suits both.
+    const specs = [own.spec, ...partners.map(({ service }) => service.spec)]
+    if (allowsNode(plan, own, first.nodeId) || !canGather(plan.store, specs, this.#task.site))
+      return undefined
+    const place = `${formatVolumes(first.volumes)} on ${first.hostname}`
+    return { ...first, reason: `waiting for another service to create ${place}` }
+  }
+
+  /**
+   * Returns a node with the external volumes that the task and its partners require. Such a volume
+   * exists before its service, and no node creates it. Nodes report it once a service requires it.
+   */
+  #requiredHome(): Home | undefined {
+    const [plan, { store }, task] = [this.#plan, this.#plan, this.#task]
+    const specs = [task.spec, ...this.#partners().map(({ service }) => service.spec.TaskTemplate)]
+    const names = [...new Set(specs.flatMap((spec) => requiredVolumes(store, spec)))]
+    if (names.length === 0) return undefined
+    const nodes = nodesAt(plan, task.site).filter(({ id }) => !isGone(store, id))
+    const holds = (nodeId: string, name: string): boolean => {
+      const report = reportOf(store, nodeId, name)
+      return report !== undefined && !isUnchangedCopy(report)
+    }
+    const replicasOn = (nodeId: string): number =>
+      plan.tasksOfNode(nodeId).filter((t) => t.serviceId === task.serviceId && shouldRun(t)).length
+    const homes = nodes
+      .filter(({ id }) => names.every((name) => holds(id, name)))
+      .map(({ id }) => this.#at(locationOn(store, id, names)))
+      .toSorted((a, b) => replicasOn(a.nodeId) - replicasOn(b.nodeId))
+    if (homes.length > 0) return homes.find(isSuitable) ?? homes[0]
+    const silent = nodes.filter(({ status }) => status.state !== 'ready')
+    const hostnames = silent.map(({ description }) => description.hostname).toSorted()
+    const reason =
+      `waiting for a node that has the external ${formatVolumes(names)}` +
+      (silent.length === 0 ? '' : `; no answer from ${nameList(hostnames, 10)}`)
+    return heldAt({ nodeId: '', hostname: 'one of the nodes', volumes: names }, reason)
+  }
+
+  /** Returns the primary's node if the task, or a job on the same data, is bound to a pair. */
+  pairHome(data: TaskData | undefined): Home | undefined {
+    const plan = this.#plan
+    if (plan.indexes.standbys.size === 0 && !wantsStandby(this.#service.spec.Labels))
+      return undefined
+    const own = pairedSlot(plan, this.#task)
+    const paired = own ?? (data && pairAt(plan, data.current))
+    if (paired === undefined) return data === undefined ? this.#homeAfterDrain() : undefined
+    const { pair, standby } = paired
+    const home = this.#on(pair.primaryNodeId)
+    const retryAtMs = (own ? takeoverDueMs(plan, own) : reportsDueMs(plan, paired)) ?? -Infinity
+    if (retryAtMs > plan.context.nowMs) {
+      const reason =
+        `waiting to learn whether the standby of ${standby.serviceName}.${pair.slot} on node ` +
+        `${hostnameOf(plan, standby.nodeId)} has taken over`
+      return { ...heldAt(home, reason), retryAtMs }
+    }
+    if (own === undefined) return home
+    return data === undefined ? this.#preferred(home) : ifIncomplete(data, home, standby.nodeId)
+  }
+
+  /** The node of the retired standby already has the image. */
+  #homeAfterDrain(): Home | undefined {
+    const [plan, { serviceId, slot, predecessor = '' }] = [this.#plan, this.#task]
+    const retired = plan.slots.get(serviceId, slot)?.standbys.at(-1)
+    const oldId = plan.get('tasks', predecessor)?.nodeId ?? ''
+    if (retired?.standby?.partnerNodeId !== oldId || !isDrained(plan, oldId)) return undefined
+    const isActive = plan.get('nodes', retired.nodeId)?.spec.Availability === 'active'
+    return isActive ? this.#preferred(this.#on(retired.nodeId)) : undefined
+  }
+
+  /** A task without data only prefers its home. */
+  #preferred(home: Home): Home | undefined {
+    const predecessor = this.#plan.get('tasks', this.#task.predecessor ?? '')
+    if (!isSuitable(home) || predecessor?.status.state === 'rejected') return undefined
+    return { ...home, reason: `waiting for node ${home.hostname}: ${STILL_STOPPING}` }
+  }
+
+  #partners(): Partner[] {
+    const { volumes } = locationOf(this.#plan, this.#task)
+    return partnersOf(this.#plan, this.#service.spec, volumes, this.#task.site)
+  }
+
+  #on(nodeId: string): Home {
+    return this.#at(locationOf(this.#plan, this.#task, nodeId))
+  }
+
+  #at(location: VolumeLocation): Home {
+    return homeAt(this.#plan, this.#service, this.#task, location)
+  }
+}
+
+function mayLeave({ record, policy, sharers }: TaskData, home: Home): boolean {
+  if (policy.onDrain === 'wait' || home.isTemporary === true) return false
+  if (isSuitable(home)) return record.isMissing === true
+  // Without its volumes, a partner that leaves a full node would work on other files.
+  return policy.onDrain === 'move' || sharers.length === 0 || home.lacksCapacity !== true
 }
 
 /**
- * Whether `next` is waiting to be assigned to the node on which `previous` uses the slot's data.
+ * A standby that took over during an update lacks the volumes that the update has added. The next
+ * task stays pending, so that the running one is not stopped for it.
  */
-export function awaitsVolumeOf(plan: Plan, next: Task, previous: Task): boolean {
-  if (!isUnassigned(next) || mustMove(plan, next)) return false
-  return findSlotData(plan, next)?.current.nodeId === previous.nodeId
+function ifIncomplete(data: TaskData, home: Home, standbyNodeId: string): Home | undefined {
+  if (data.current.nodeId !== home.nodeId) return undefined
+  const left = data.record.earlier?.find(({ name, nodeId }) => {
+    const isLacking = home.volumes.includes(name) && !reportOf(data.store, home.nodeId, name)
+    return isLacking && nodeId === standbyNodeId
+  })
+  if (left === undefined) return undefined
+  const reason =
+    `waiting for volume ${left.name}, which stayed on node ${left.hostname} in a takeover; ` +
+    `copy it to node ${home.hostname}, or roll the service back`
+  return heldAt(home, reason)
+}
+
+function placedTasks(plan: Plan, slot: Pick<Task, 'serviceId' | 'slot'>): Task[] {
+  return liveTasks(plan, slot).filter((task) => !isUnassigned(task) && !isLost(plan, task))
+}
+
+function isSuitable({ obstacle }: Home): boolean {
+  return obstacle === undefined
+}
+
+/** Keeps the task pending, whether or not the node could run it. */
+function heldAt(location: VolumeLocation, reason: string): Home {
+  return { ...location, obstacle: reason, reason }
+}
+
+function waitText(home: Home, setting: string | undefined): string {
+  return `${waitingFor(home)} (${setting}): ${home.obstacle}`
 }

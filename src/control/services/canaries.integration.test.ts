@@ -12,7 +12,7 @@ import { createFile } from '../commands/secret-commands.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { canaryWarnings } from '../commands/canary-commands.ts'
 import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
-import { isMovable } from '../volumes/move-steps.ts'
+import { dataOfRecord } from '../volumes/slot-data.ts'
 
 const TIMED = { 'skein.update.wait': '20s' }
 const MODES = {
@@ -182,7 +182,10 @@ test('a volume that the new version drops is still moved for the old one', async
   const web = await start({ 'skein.volumes': 'move' }, { TaskTemplate })
   await web.change((spec) => withTemplate(spec, { ContainerSpec: { Image: 'web:2' } }))
   const { store } = web.swarm
-  t.is(store.list('slotVolumes').filter((record) => isMovable(store, record)).length, 6)
+  t.is(
+    store.list('slotVolumes').filter((record) => dataOfRecord(store, record)?.isMovable).length,
+    6,
+  )
 })
 
 test('a second update starts over, and the last promoted version stays the target', async (t) => {

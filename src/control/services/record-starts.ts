@@ -1,7 +1,4 @@
 /** Records the nodes and the volumes on which the slots' tasks have started. */
-import { isDeepStrictEqual } from 'node:util'
-import { features } from '../../store/features.ts'
-import { dataPolicy } from '../../store/specs/data-policy.ts'
 import { includes } from '../../store/specs/volume-version.ts'
 import type { Service } from '../../store/tables/services.ts'
 import {
@@ -12,54 +9,37 @@ import {
   type VolumeLocation,
 } from '../../store/tables/slot-volumes.ts'
 import { startedVolumesOf, type Task, type TaskStatus } from '../../store/tables/tasks.ts'
-import { isGone, isUsable } from '../model/node-condition.ts'
-import type { SlotKey } from '../model/slot-index.ts'
+import { isGone } from '../model/node-condition.ts'
 import { isJob } from '../model/service-mode.ts'
-import type { Plan } from '../plan/plan.ts'
 import { siteOfSlot } from '../model/site-slots.ts'
-import { withSiteMark } from '../volumes/site-volumes.ts'
+import type { SlotKey } from '../model/slot-index.ts'
+import { isStandby } from '../model/task-state.ts'
+import type { Plan } from '../plan/plan.ts'
 import { applyRule } from '../slot/apply.ts'
 import { relocationOf } from '../slot/data-facts.ts'
 import { pairAt } from '../state/pair-state.ts'
-import { isStandby, shouldRun } from '../model/task-state.ts'
 import { claimsOf, startsAfresh, substituteVolumeId } from '../volumes/claims.ts'
-import { completeCopies, withFields } from '../volumes/copy-records.ts'
-import { allowsNode, sharersOf } from '../volumes/partners.ts'
-import { locationOn } from '../volumes/reported-volumes.ts'
-import { hasStarted } from '../model/task-volumes.ts'
+import { ON_NEW_NODE, completeCopies, locationOn, withFields } from '../volumes/copy-records.ts'
+import { keepsRecords, releasedRecord, taskToRecord } from '../volumes/older-formats.ts'
+import { allowsNode } from '../volumes/partners.ts'
+import { dataOfTask, type TaskData } from '../volumes/slot-data.ts'
 import {
   ABANDONED_MAX,
   activeTask,
   earlierVolumes,
-  findSlotData,
   hasLocalData,
   locationOf,
+  maybeRecord,
   withCurrentLocation,
-  withReleased,
 } from '../volumes/volume-records.ts'
 
-/**
- * Maximum number of records (about 500 bytes each) kept for removed services. The oldest are
- * dropped first.
- */
+/** Maximum number of records (500 bytes each) kept for removed services. The oldest go first. */
 export const RELEASED_RECORDS_MAX = 1_000
-
-/** The fields that end with a service. */
-const WORK_IN_PROGRESS = {
-  copies: undefined,
-  copyError: undefined,
-  occupiedNodeIds: undefined,
-  move: undefined,
-  isMissing: undefined,
-}
 
 /** Where a slot runs now, and the versions that its node has reported. */
 interface Start {
-  readonly recordId: string
   readonly location: VolumeLocation
   readonly volumes: TaskStatus['volumes']
-  /** For a partner that follows: the copy on which the slot has started. */
-  readonly usedCopy?: SlotData['usedCopy']
 }
 
 /** Updates the records of the given slots. Returns false if they did not all fit in the plan. */
@@ -68,74 +48,57 @@ export function recordVolumes(
   service: Service,
   slotKeys: ReadonlySet<SlotKey>,
 ): boolean {
-  if (!features(plan.store).slotVolumes) return true
+  if (!keepsRecords(plan.store)) return true
   return slotKeys.values().every((key) => {
     // Read the stored tasks, because this plan may have evicted a task that has just started.
     const tasks = plan.indexes.slots
       .get(service.id, key)
       ?.all.filter((task) => hasLocalData(plan, task) && !isStandby(task))
-    return tasks === undefined || tasks.length === 0 || maybeRecord(plan, service, tasks)
+    return tasks === undefined || tasks.length === 0 || recordSlot(plan, service, tasks)
   })
 }
 
-function maybeRecord(plan: Plan, service: Service, tasks: readonly Task[]): boolean {
+function recordSlot(plan: Plan, service: Service, tasks: Task[]): boolean {
   const active = activeTask(plan, tasks)
-  const task = active ?? nextTask(plan, service, tasks)
+  const task = active ?? taskToRecord(plan.store, service, tasks)
   if (task === undefined) return true
-  const { serviceId, slot } = task
-  const id = slotVolumesId(task.serviceName, slot)
-  const stored = plan.get('slotVolumes', id)
+  const id = slotVolumesId(task.serviceName, task.slot)
   // If this plan has relocated the slot, its stored tasks describe the old location.
-  if (stored?.current.nodeId !== plan.store.get('slotVolumes', id)?.current.nodeId) return true
-  const site = siteOfSlot(plan, service, slot)
-  const before = findSlotData(plan, task)
-  let data = before
-  if (active !== undefined) {
-    const location = locationOf(plan, active)
-    const start = { recordId: id, location, volumes: newVolumes(plan, before, active) }
-    data = afterStart(plan, before, start)
-    const led = { ...start, usedCopy: data.usedCopy }
-    if (before !== undefined && !leadSharers(plan, service, before, led)) return false
-  }
-  if (data === undefined) return true
-  const meta = stored?.meta ?? plan.newMeta()
-  const record = { ...withSiteMark(withReleased(data, stored), site), id, serviceId, slot, meta }
-  return isDeepStrictEqual(record, stored) || plan.maybePut('slotVolumes', record)
+  const [planned, stored] = [plan.get('slotVolumes', id), plan.store.get('slotVolumes', id)]
+  if (planned?.current.nodeId !== stored?.current.nodeId) return true
+  const site = siteOfSlot(plan, service, task.slot)
+  const before = dataOfTask(plan, task, service)
+  if (active === undefined) return !before || maybeRecord(plan, task, before.record, site)
+  const start = { location: locationOf(plan, task), volumes: newVolumes(plan, before, task) }
+  const data = afterStart(plan, id, before?.record, start)
+  if (before && !leadSharers(plan, before, start, data.usedCopy)) return false
+  return maybeRecord(plan, task, data, site)
 }
 
 /** A task of a pair may be from an earlier turn, so the pair's claims follow the node's reports. */
-function newVolumes(plan: Plan, before: SlotData | undefined, task: Task): Start['volumes'] {
+function newVolumes(plan: Plan, before: TaskData | undefined, task: Task): Start['volumes'] {
   const volumes = startedVolumesOf(task)
   if (before?.current.nodeId !== task.nodeId || !pairAt(plan, before.current)) return volumes
-  const claimedIds = new Set(claimsOf(before).map(({ version }) => version?.volumeId))
+  const claimedIds = new Set(claimsOf(before.record).map(({ version }) => version?.volumeId))
   return volumes?.filter(({ version }) => !claimedIds.has(version.volumeId))
 }
 
-/** A slot may have to move the volumes that it has found before any of its tasks can start. */
-function nextTask(plan: Plan, service: Service, tasks: readonly Task[]): Task | undefined {
-  const last = tasks.findLast(hasStarted)
-  if (features(plan.store).volumeIdentities) return tasks.findLast(shouldRun) ?? last
-  return last ?? (dataPolicy(service.spec).onDrain === 'move' ? tasks.at(-1) : undefined)
-}
-
-function afterStart(plan: Plan, before: SlotData | undefined, start: Start): SlotData {
+function afterStart(plan: Plan, id: string, before: SlotData | undefined, start: Start): SlotData {
   const { location } = start
-  let data = withCurrentLocation(before, location)
-  if (before !== undefined && before.current.nodeId !== location.nodeId) {
+  const claims = location.volumes.map((name) => nextClaim(before, start, name))
+  let data: SlotData = { ...withCurrentLocation(before, location), claims }
+  if (before === undefined) return data
+  if (before.current.nodeId === location.nodeId) {
+    const lost = claimsOf(before).filter((claim) => isReplaced(plan, id, claim, start))
+    const replaced = [...new Set([...(before.replaced ?? []), ...lost.map(({ name }) => name)])]
+    if (lost.length > 0) data = { ...leaveCopies(plan, before, data), replaced }
+  } else {
     const isSilent = startsAfresh(before) || isSameDisk(plan, before, start)
     data = isSilent ? { ...data, abandoned: before.abandoned } : leaveCopies(plan, before, data)
-    data = withFields(data, { copyError: undefined, move: undefined, isNodeRevoked: undefined })
-  } else if (before !== undefined) {
-    const replaced = replacedVolumes(plan, before, start)
-    if (replaced.length > 0) {
-      const names = [...new Set([...(before.replaced ?? []), ...replaced])]
-      data = withFields(leaveCopies(plan, before, data), { replaced: names })
-    }
+    data = withFields(data, ON_NEW_NODE)
   }
-  if (!features(plan.store).volumeIdentities) return data
-  const earlier = before && earlierVolumes(before, location.volumes)
-  const claims = location.volumes.map((name) => nextClaim(before, start, name))
-  return withFields({ ...data, claims }, { earlier, isMissing: undefined, isNewcomer: undefined })
+  const earlier = earlierVolumes(before, location.volumes)
+  return withFields(data, { earlier, isMissing: undefined, isNewcomer: undefined })
 }
 
 function nextClaim(before: SlotData | undefined, start: Start, name: string): VolumeClaim {
@@ -147,16 +110,13 @@ function nextClaim(before: SlotData | undefined, start: Start, name: string): Vo
   return { name, version: claimed && includes(claimed, version) ? claimed : version }
 }
 
-/** Returns the names under which the task has found other data than the slot claims. */
-function replacedVolumes(plan: Plan, before: SlotData, start: Start): string[] {
-  return claimsOf(before)
-    .filter(({ name, version: claimed, choice }) => {
-      const version = start.volumes?.find((volume) => volume.name === name)?.version
-      if (version === undefined || choice !== undefined) return false
-      if (claimed !== undefined) return !includes(version, claimed) && !includes(claimed, version)
-      return version.volumeId === substituteVolumeId(plan.store, start.recordId, name)
-    })
-    .map(({ name }) => name)
+/** Whether the task has found other data than the record with that ID claims. */
+function isReplaced({ store }: Plan, id: string, claim: VolumeClaim, start: Start): boolean {
+  const { name, version: claimed, choice } = claim
+  const version = start.volumes?.find((volume) => volume.name === name)?.version
+  if (version === undefined || choice !== undefined) return false
+  if (claimed !== undefined) return !includes(version, claimed) && !includes(claimed, version)
+  return version.volumeId === substituteVolumeId(store, id, name)
 }
 
 /** Whether the task has found the slot's own volumes on a node that has just joined again. */
@@ -191,27 +151,33 @@ function leaveCopies(plan: Plan, before: SlotData, data: SlotData): SlotData {
   )
 }
 
-/** Takes the slot's partners along to its new node. Returns false if the plan is full. */
-function leadSharers(plan: Plan, leader: Service, before: SlotData, start: Start): boolean {
+/**
+ * Takes the slot's partners along to its new node, and to the copy on which it has started there.
+ * Returns false if the plan is full.
+ */
+function leadSharers(
+  plan: Plan,
+  before: TaskData,
+  start: Start,
+  usedCopy: SlotData['usedCopy'],
+): boolean {
   const { nodeId } = start.location
   if (before.current.nodeId === nodeId) return true
-  const home = plan.get('nodes', before.current.nodeId)
-  const isHomeFine = home !== undefined && isUsable(home) && before.isMissing !== true
-  const sharers = sharersOf(plan, leader.spec, before)
+  const { sharers } = before
+  const isHomeFine = before.isNodeUsable && before.record.isMissing !== true
   // Nothing is taken from a node that still works, except for the jobs of its last service.
-  const isLast = !isJob(leader.spec) && sharers.every(({ service }) => isJob(service.spec))
+  const isLast = !isJob(before.service.spec) && sharers.every(({ service }) => isJob(service.spec))
   if (isHomeFine && !isLast) return true
   return sharers.every(({ service, record }) => {
-    return !allowsNode(plan, service, nodeId) || maybeFollow(plan, record, start)
+    if (!allowsNode(plan, service, nodeId)) return true
+    const { id, serviceId, slot, meta, current } = record
+    const location = { ...start.location, volumes: current.volumes }
+    const data = {
+      ...afterStart(plan, id, record, { ...start, location }),
+      ...(usedCopy && { usedCopy }),
+    }
+    return maybeRelocate(plan, [{ ...data, id, serviceId, slot, meta }])
   })
-}
-
-function maybeFollow(plan: Plan, record: SlotVolumes, start: Start): boolean {
-  const location = { ...start.location, volumes: record.current.volumes }
-  const started = afterStart(plan, record, { ...start, recordId: record.id, location })
-  const data = withFields(started, { usedCopy: start.usedCopy ?? started.usedCopy })
-  const { id, serviceId, slot, meta } = record
-  return maybeRelocate(plan, [{ ...data, id, serviceId, slot, meta }])
 }
 
 /**
@@ -233,11 +199,9 @@ export function releaseVolumes(plan: Plan, serviceId: string): void {
   for (const { id } of records.filter((record) => !surplus.has(record))) {
     const record = plan.get('slotVolumes', id)
     if (record === undefined) continue
-    const { slot, current, meta } = record
-    // With identities, a service that is created again finds its copies, and keeps its notices.
-    const kept = features(plan.store).volumeIdentities
-      ? withFields(record, WORK_IN_PROGRESS)
-      : { id, slot, current, abandoned: [], meta }
-    if (!plan.maybePut('slotVolumes', { ...kept, serviceId: '' })) return
+    // The record keeps its notices, and the next service finds the copies among the reports.
+    const work = { copies: undefined, copyError: undefined, occupiedNodeIds: undefined }
+    const idle = withFields(record, { ...work, move: undefined, isMissing: undefined })
+    if (!plan.maybePut('slotVolumes', releasedRecord(plan.store, idle))) return
   }
 }

@@ -16,8 +16,8 @@ import { Shops, perSite } from '../testing/shop-fixture.ts'
 import { perNode, withImage, withTemplate } from '../testing/specs.ts'
 import { HOURLY, MOVE, PIN, database } from '../testing/volume-fixture.ts'
 import { resumeService } from '../volumes/restored-volumes.ts'
-import { acceptMoves, chooseVolumes } from '../volumes/volume-choices.ts'
-import { offSiteTrouble } from '../volumes/off-site-data.ts'
+import { acceptNotices, chooseVolumes } from '../volumes/volume-choices.ts'
+import { findNotice } from '../testing/notices.ts'
 import { censusNote, siteCensus } from '../state/site-counts.ts'
 
 const WEB = perSite(serviceSpec('web', 1), 1)
@@ -181,10 +181,10 @@ test("a relabelled node's data is reported, and never serves its new site", asyn
   t.is(shops.layout(id), '1@a2 2@b1')
   const record = at(swarm.store.find('slotVolumes', 'nodeId', 'a2'), 0)
   t.is(
-    offSiteTrouble(swarm.store, swarm.service(id), record)?.reason,
+    findNotice(swarm.store, record, 'volume-off-site')?.reason,
     'node host-a1 is now at site b, but has the data of site a in volume db',
   )
-  swarm.write(acceptMoves(swarm.store, id))
+  swarm.write(acceptNotices(swarm.store, id))
   await shops.lose('b1')
   t.regex(swarm.tasks(id).find(isPending)?.status.err ?? '', /another site's data is in volume db/)
   const choose = (nodeId: string) => () =>

@@ -1,17 +1,18 @@
 /** The facts about a slot's volumes. */
 import { shouldRestart } from '../../store/specs/restart-policy.ts'
-import { slotVolumesId, type SlotVolumes } from '../../store/tables/slot-volumes.ts'
+import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { lacksData, isTerminal, type Task } from '../../store/tables/tasks.ts'
 import { isJob, iterationOf } from '../model/service-mode.ts'
-import type { ServiceContext } from '../plan/service-work.ts'
-import { buildTask } from '../state/slots.ts'
-import type { Plan } from '../plan/plan.ts'
 import { isUnassigned } from '../model/task-state.ts'
-import { withFields, withoutCopies } from '../volumes/copy-records.ts'
 import { persistentMounts } from '../model/task-volumes.ts'
-import { awaitsVolumeOf, findFailover } from '../scheduler/volume-placement.ts'
-import { policyOf } from '../volumes/volume-policy.ts'
-import { findSlotData, strayTasks } from '../volumes/volume-records.ts'
+import type { Plan } from '../plan/plan.ts'
+import type { ServiceContext } from '../plan/service-work.ts'
+import { findFailover, mustMove } from '../scheduler/volume-placement.ts'
+import { buildTask } from '../state/slots.ts'
+import { withFields, withoutCopies } from '../volumes/copy-records.ts'
+import { recordOf } from '../volumes/partners.ts'
+import { dataOfRecord, dataOfTask, policyOf, type SlotDataView } from '../volumes/slot-data.ts'
+import { liveTasks, strayTasks } from '../volumes/volume-records.ts'
 
 /** A disk that is mounted late in the boot must not cause a failover. */
 export const MISSING_DATA_GRACE_MS = 60_000
@@ -24,53 +25,53 @@ type MissingData =
 
 export class SlotDataFacts {
   readonly #context: ServiceContext
-  readonly #record: SlotVolumes | undefined
+  readonly #data: SlotDataView | undefined
 
   constructor(context: ServiceContext, slot: number) {
+    const { plan, service } = context
     this.#context = context
-    this.#record = context.plan.get('slotVolumes', slotVolumesId(context.service.spec.Name, slot))
+    this.#data = dataOfRecord(plan, recordOf(plan, service, slot))
   }
 
   /** Whether a move is waiting for the slot's tasks to stop. */
   get awaitsFinalCopy(): boolean {
-    const { serviceId, move } = this.#record ?? {}
-    return serviceId === this.#context.service.id && move?.phase === 'final-copy'
+    return this.#data?.move?.phase === 'final-copy'
   }
 
   /** Returns undefined unless the task takes its volumes along when it leaves its node. */
   moveOf(task: Task): { readonly isCopying: boolean } | undefined {
     const { plan, service } = this.#context
-    const data = findSlotData(plan, task)
-    if (policyOf(plan, service, data).onDrain !== 'move') return undefined
+    const data = dataOfTask(plan, task, service)
+    if ((data?.policy ?? policyOf(plan.store, service)).onDrain !== 'move') return undefined
     return { isCopying: data?.move?.phase === 'first-copy' }
   }
 
   /** Whether `next` is about to use a volume that `old` has mounted. */
   needsVolumeOf(next: Task, old: Task): boolean {
-    if (isUnassigned(next)) return awaitsVolumeOf(this.#context.plan, next, old)
-    return next.nodeId === old.nodeId && persistentMounts(next.spec).length > 0
+    const { plan } = this.#context
+    if (!isUnassigned(next))
+      return next.nodeId === old.nodeId && persistentMounts(next.spec).length > 0
+    return dataOfTask(plan, next)?.current.nodeId === old.nodeId && !mustMove(plan, next)
   }
 
   /** Returns undefined if the task has its data, or if no other node has any. */
   missingFor(task: Task): MissingData | undefined {
-    const { plan, service, observations } = this.#context
-    const record = this.#record
-    if (!lacksData(task) || record === undefined) return undefined
-    const { current, move } = record
-    if (current.nodeId !== task.nodeId) {
-      if (move?.phase !== 'checked' || move.toNodeId !== task.nodeId)
-        return { type: 'leave', records: [] }
-      const rest = withoutCopies(record, task.nodeId, current.volumes)
-      return { type: 'leave', records: [withFields(rest, { move: undefined })] }
+    const [{ plan, observations }, data] = [this.#context, this.#data]
+    if (!lacksData(task) || data === undefined) return undefined
+    if (data.current.nodeId !== task.nodeId) {
+      const rest = withoutCopies(data.record, task.nodeId, data.current.volumes)
+      const records = data.isFailingOverTo(task.nodeId)
+        ? [withFields(rest, { move: undefined })]
+        : []
+      return { type: 'leave', records }
     }
-    if (record.copies === undefined) return undefined
-    const delayMs = Math.max(MISSING_DATA_GRACE_MS, policyOf(plan, service, record).failoverDelayMs)
+    if (data.record.copies === undefined) return undefined
+    const delayMs = Math.max(MISSING_DATA_GRACE_MS, data.policy.failoverDelayMs)
     const dueMs = observations.firstSeenMs(task.id) + delayMs
     const { nowMs } = plan.context
     if (nowMs < dueMs) return { type: 'wait', untilMs: dueMs }
-    const missing = { ...record, isMissing: true } as const
-    if (findFailover(plan, task, missing) !== undefined)
-      return { type: 'leave', records: [missing] }
+    const missing = data.with({ isMissing: true })
+    if (findFailover(plan, task, missing)) return { type: 'leave', records: [missing.record] }
     return { type: 'wait', untilMs: nowMs + MISSING_DATA_GRACE_MS }
   }
 }
@@ -87,8 +88,7 @@ export interface Relocation {
 export function relocationOf(plan: Plan, records: readonly SlotVolumes[]): Relocation {
   const [strays, reruns]: [Task[], Task[]] = [[], []]
   for (const record of records) {
-    const { live = [] } = plan.slots.get(record.serviceId, record.slot) ?? {}
-    const own = strayTasks(live, record)
+    const [live, own] = [liveTasks(plan, record), strayTasks(plan, record)]
     strays.push(...own)
     const job = plan.get('services', record.serviceId)
     if (job === undefined || !isJob(job.spec) || own.length < live.length) continue

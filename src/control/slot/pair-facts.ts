@@ -2,7 +2,6 @@
  * The facts about a slot that has or wants a standby (docs/internals/standby-planner.md). The two
  * nodes of a pair decide alone, so the store may describe an earlier turn.
  */
-import { isDeepStrictEqual } from 'node:util'
 import { defined } from '../../base/assert.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
 import { features } from '../../store/features.ts'
@@ -34,11 +33,10 @@ import {
   lastNodeChangeMs,
   type PairedSlot,
 } from '../state/pair-state.ts'
-import { ownRecord, hasOtherData, recordsAfterPair } from '../volumes/pair-volumes.ts'
+import { dataOfPair, recordWithStandby, recordsAfterPair } from '../volumes/pair-volumes.ts'
 import { StandbyPlacement, isSameSite } from '../scheduler/standby-placement.ts'
 import { isUnassigned, shouldRun } from '../model/task-state.ts'
 import { reportOf } from '../volumes/claims.ts'
-import { withoutCopies } from '../volumes/copy-records.ts'
 import { allowsNode } from '../volumes/partners.ts'
 import { onRejoinedNode } from '../volumes/reported-volumes.ts'
 import { usersOf } from '../model/shared-volumes.ts'
@@ -70,8 +68,8 @@ export function newStandby(context: StandbyContext, slot: Slot): Task | undefine
   const { plan, delayMs } = context
   const primary = steadyPrimary(context, slot)
   if (primary === undefined || delayMs === undefined) return undefined
-  const record = ownRecord(plan, primary)
-  if (record !== undefined && (record.move !== undefined || hasOtherData(record, [primary.nodeId])))
+  const data = dataOfPair(plan, primary)
+  if (data && (data.move || data.hasChoice || data.current.nodeId !== primary.nodeId))
     return undefined
   const nodeId = context.findNode(primary)
   if (nodeId === undefined) return undefined
@@ -167,11 +165,14 @@ export class PairFacts implements PairedSlot {
   /** Even a stale copy may be all that is left, unless the primary's disk has rejoined. */
   #isLastResort(): boolean {
     const plan = this.#plan
-    const record = ownRecord(plan, this.standby)
-    if (record === undefined) return false
+    const data = dataOfPair(plan, this.standby)
+    if (data === undefined) return false
     if (canTakeOver(plan, this)) return true
-    const hasRejoined = !partnerOf(this.pair, onRejoinedNode(plan.store, record).current.nodeId)
-    return !hasRejoined && plan.indexes.standbyServices.has(record.serviceId)
+    const hasRejoined = !partnerOf(
+      this.pair,
+      onRejoinedNode(plan.store, data.record).current.nodeId,
+    )
+    return !hasRejoined && plan.indexes.standbyServices.has(data.service.id)
   }
 
   /**
@@ -251,16 +252,8 @@ export class PairFacts implements PairedSlot {
     })
   }
 
-  /**
-   * The slot's record with the standby's node, if it is not stored like that. The pair keeps
-   * replacing the copy on that node, so the leader must not rely on it.
-   */
   get correctedRecord(): SlotVolumes | undefined {
-    const record = ownRecord(this.#plan, this.standby)
-    if (record === undefined) return undefined
-    const { nodeId: standbyNodeId } = this.standby
-    const next = { ...withoutCopies(record, standbyNodeId, record.current.volumes), standbyNodeId }
-    return isDeepStrictEqual(next, record) ? undefined : next
+    return recordWithStandby(this.#plan, this.standby)
   }
 
   get finalRecords(): SlotVolumes[] {
@@ -292,7 +285,7 @@ export class PairFacts implements PairedSlot {
   }
 
   #volumes(): readonly string[] {
-    return ownRecord(this.#plan, this.standby)?.current.volumes ?? []
+    return dataOfPair(this.#plan, this.standby)?.current.volumes ?? []
   }
 
   #runningSinceMs({ id }: Task): number {

@@ -7,12 +7,7 @@ import type { Slot } from '../model/slot-index.ts'
 import type { ServiceContext } from '../plan/service-work.ts'
 import { isServing } from '../state/slots.ts'
 import { takeoverDueMs, type PairedSlot } from '../state/pair-state.ts'
-import {
-  ownRecord,
-  hasOtherData,
-  recordsAfterPair,
-  recordsAfterTakeover,
-} from '../volumes/pair-volumes.ts'
+import { dataOfPair, recordsAfterPair, recordsAfterTakeover } from '../volumes/pair-volumes.ts'
 import { StandbyPlacement } from '../scheduler/standby-placement.ts'
 import { isUnassigned } from '../model/task-state.ts'
 import { relocationOf, type Relocation } from './data-facts.ts'
@@ -42,11 +37,11 @@ export class TakeoverFacts implements PairedSlot {
 
   /** Whether the slot now runs, or has its data, on a third node. */
   get isOvertaken(): boolean {
-    const [{ plan }, { primaryNodeId, standbyNodeId }] = [this.#context, this.pair]
+    const { plan } = this.#context
     if (this.rivals.some((task) => isServing(plan, task))) return true
     // The record stays behind if a standby takes over with an earlier spec that has no volumes.
-    const record = ownRecord(plan, this.standby)
-    return record !== undefined && hasOtherData(record, [primaryNodeId, standbyNodeId])
+    const data = dataOfPair(plan, this.standby)
+    return data !== undefined && (data.hasChoice || !partnerOf(this.pair, data.current.nodeId))
   }
 
   get finalRecords(): SlotVolumes[] {
@@ -66,7 +61,7 @@ export class TakeoverFacts implements PairedSlot {
   /** Returns the records once `primary` has taken over, and what that means for the slot's jobs. */
   dataAfter(primary: Task): Relocation {
     const { plan, service } = this.#context
-    const records = recordsAfterTakeover(plan, service, primary)
+    const records = recordsAfterTakeover(plan, primary)
     const jobs = records.filter(({ serviceId }) => serviceId !== service.id)
     return { ...relocationOf(plan, jobs), records }
   }

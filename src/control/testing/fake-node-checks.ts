@@ -1,5 +1,5 @@
 /** The answers of a fake swarm's nodes to the leader's checks. By default, every check passes. */
-import type { NodeChecks, TaskQuery, VolumeUse } from '../transfers/node-checks.ts'
+import type { NodeChecks, TaskQuery, VolumeUse } from '../transfers/interfaces.ts'
 
 export class FakeNodeChecks implements NodeChecks {
   /** Node ID → why the node would reject any task. */

@@ -2,7 +2,7 @@
 import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
 import { findPair, pairDefinedBy, type Pair } from '../../store/specs/standby.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { divergedTrouble } from '../volumes/data-conflicts.ts'
+import { findNotice } from './notices.ts'
 import { dataNotice } from '../volumes/volume-notices.ts'
 import { FakeFleet } from './fake-fleet.ts'
 import { FakeSwarm } from './fake-swarm.ts'
@@ -44,7 +44,7 @@ export class FakeSite extends FakeFleet {
   get notices(): string[] {
     const { store } = this.swarm
     return store.list('slotVolumes').flatMap((record) => {
-      const diverged = divergedTrouble(store, this.swarm.service(record.serviceId), record)
+      const diverged = findNotice(store, record, 'volume-diverged')
       const notice = dataNotice(store, record, record.current.nodeId)
       return [diverged?.reason ?? [], notice?.message ?? []].flat()
     })

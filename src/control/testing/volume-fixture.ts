@@ -5,8 +5,8 @@ import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { isPending } from '../model/task-state.ts'
-import { moveNotice } from '../volumes/volume-notices.ts'
-import { copyTrouble, moveTrouble } from '../volumes/volume-status.ts'
+import { startNotice } from '../volumes/volume-notices.ts'
+import { findNotice } from './notices.ts'
 import { FakeDisks } from './fake-disks.ts'
 import { FakeSwarm } from './fake-swarm.ts'
 import { volume, withMounts } from './specs.ts'
@@ -75,12 +75,13 @@ export class Fixture {
   }
 
   get notice(): string | undefined {
-    return moveNotice(this.swarm.store, this.task)?.message
+    return startNotice(this.swarm.store, this.task)?.message
   }
 
   get trouble(): string | undefined {
-    const args = [this.swarm.store, this.swarm.service(this.id), this.record] as const
-    return (moveTrouble(...args) ?? copyTrouble(...args))?.reason
+    const args = [this.swarm.store, this.record] as const
+    return (findNotice(...args, 'volume-move-stuck') ?? findNotice(...args, 'volume-copy-failing'))
+      ?.reason
   }
 
   get hasEveryWrite(): boolean {

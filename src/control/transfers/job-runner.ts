@@ -1,10 +1,14 @@
 /** Carries out one job of the volume loop, and records its result or the reason why it failed. */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { sizeText } from '../../formats/size-text.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { slotKey } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy, type StoredVolume } from '../../store/tables/volumes.ts'
 import { proposeContended } from '../../store/transactions/contended-proposal.ts'
 import type { Proposer } from '../../store/transactions/transaction.ts'
+import { overlaps, tasksMounting } from '../model/shared-volumes.ts'
+import { formatVolumes, hasStarted } from '../model/task-volumes.ts'
+import { claimsOf, findMismatch, mismatchText, reportOf } from '../volumes/claims.ts'
 import {
   LOCATIONS_MAX,
   recordsAfterCopy,
@@ -14,37 +18,42 @@ import {
   writeRecords,
   type FinishedCopy,
 } from '../volumes/copy-records.ts'
-import { claimsOf, findMismatch, mismatchText, reportOf } from '../volumes/claims.ts'
-import { moveAfterFailure, storableError } from '../volumes/failed-moves.ts'
 import {
+  FailedCheck,
+  moveAfterFailure,
   readySteps,
   recordsAfterStep,
+  rejectedTask,
   releasesSource,
+  storableError,
   type MoveStep,
 } from '../volumes/move-steps.ts'
 import { hostnameOf } from '../volumes/move-text.ts'
-import { overlaps, tasksMounting } from '../model/shared-volumes.ts'
-import { formatVolumes, hasStarted } from '../model/task-volumes.ts'
-import { stepKey, type Job } from './job-finder.ts'
-import { MoveChecks } from './move-checks.ts'
 import type { TransferComponents } from './interfaces.ts'
+import type { Job } from './job-finder.ts'
 
 /** A first copy that took longer is repeated, because it leaves many changes to the final one. */
 const QUICK_COPY_MS = 30_000
 const FIRST_COPIES_MAX = 3
+
+/** A destination writes each change three times: as a download, in a pack and in a file. */
+const WRITES_PER_CHANGE = 3
+
+/** Allows for what a task writes while it stops. */
+const MARGIN_BYTES = 8 << 20
 
 type Snapshot = Pick<FinishedCopy, 'takenMs' | 'keptAs'>
 
 export class JobRunner {
   readonly #components: TransferComponents
   readonly #job: Job
-  readonly #signal: AbortSignal
+  readonly #options: { readonly signal: AbortSignal }
 
   /** `signal` must abort as soon as the job is no longer needed. */
   constructor(components: TransferComponents, job: Job, signal: AbortSignal) {
     this.#components = components
     this.#job = job
-    this.#signal = signal
+    this.#options = { signal }
   }
 
   /** @throws the reason why the job must be tried again */
@@ -54,7 +63,7 @@ export class JobRunner {
       case 'scheduled':
         return await this.#recordCopy(await this.#copy(), { isLeftover: false })
       case 'first-copy':
-        return await this.#finishStep(job, await this.#copyUntilQuick(job))
+        return await this.#finishStep(job, await this.#copyUntilQuick())
       case 'final-copy':
         return await this.#copyFinally(job)
       case 'checking':
@@ -92,16 +101,14 @@ export class JobRunner {
   }
 
   async #copy({ markSource = false } = {}): Promise<Snapshot & { sentBytes: number }> {
-    const { clock, log } = this.#components
+    const { clock, log, transfers } = this.#components
     const { phase, volumes, fromNodeId, toNodeId } = this.#job
     const route = { volumes, fromNodeId, toNodeId }
     this.#assertSourceIsClaimed()
     const existing = this.#maySetAside() ? 'keep' : 'refuse'
     const containers = phase === 'final-copy' ? 'stopped' : 'pause'
-    const { ageMs, keptAs, sentBytes } = await this.#components.transfers.copy(
-      { ...route, existing, containers, markSource },
-      { signal: this.#signal },
-    )
+    const request = { ...route, existing, containers, markSource } as const
+    const { ageMs, keptAs, sentBytes } = await transfers.copy(request, this.#options)
     log.info({ ...route, phase, sentBytes, keptAs }, 'copied volumes')
     return { takenMs: snapshotTimeMs(clock, ageMs), keptAs, sentBytes }
   }
@@ -141,32 +148,62 @@ export class JobRunner {
   }
 
   /** The tasks are stopped once this has succeeded, so it ends with all the checks. */
-  async #copyUntilQuick(step: MoveStep): Promise<Snapshot> {
+  async #copyUntilQuick(): Promise<Snapshot> {
     const { clock } = this.#components
-    const checks = this.#checks(step)
-    await checks.assertPossible()
+    await this.#assertPossible()
     for (let count = 1; ; count += 1) {
       const startMs = clock.monotonicMs()
       const snapshot = await this.#copy()
       await this.#recordCopy(snapshot, { isLeftover: true })
       if (clock.monotonicMs() - startMs > QUICK_COPY_MS && count < FIRST_COPIES_MAX) continue
-      await checks.assertPossible()
-      const shortage = await checks.spaceShortage(snapshot.sentBytes)
+      await this.#assertPossible()
+      const shortage = await this.#spaceShortage(snapshot.sentBytes)
       if (shortage === undefined) return { ...snapshot, keptAs: [] }
       // Only a further copy shows how much is changing.
       if (count > 1) throw shortage
     }
   }
 
-  #checks(step: MoveStep): MoveChecks {
-    const { store } = this.#components
-    return new MoveChecks({ store, nodes: this.#components.transfers.checks }, step, this.#signal)
+  /** Looks for anything that would make a move fail after its tasks have been stopped. */
+  async #assertPossible(): Promise<void> {
+    const { store, transfers } = this.#components
+    const { records, toNodeId: nodeId } = this.#job
+    await Promise.all([this.#assertUnused('source'), this.#assertUnused('destination')])
+    for (const { serviceId, slot } of records) {
+      const reason = await transfers.checks.rejection({ nodeId, serviceId, slot }, this.#options)
+      if (reason !== undefined) throw rejectedTask(store, nodeId, reason)
+    }
+  }
+
+  /** The planner stops or waits for the tasks on the source, but it does not know of containers. */
+  async #assertUnused(side: FailedCheck['side']): Promise<void> {
+    const { store, transfers } = this.#components
+    const { fromNodeId, toNodeId, volumes } = this.#job
+    const nodeId = side === 'source' ? fromNodeId : toNodeId
+    const use = await transfers.checks.volumeUse(nodeId, volumes, this.#options)
+    const user = use?.containers.find(({ id }) => side === 'destination' || !store.get('tasks', id))
+    if (user === undefined) return
+    const subject = `container ${user.name} on node ${hostnameOf(store, nodeId)}`
+    throw new FailedCheck(side, `${subject} is using ${formatVolumes(volumes)}; stop it`)
+  }
+
+  /** Checks that the destination has space for a final copy that sends as much as the last one. */
+  async #spaceShortage(sentBytes: number): Promise<FailedCheck | undefined> {
+    const { store, transfers } = this.#components
+    const { toNodeId, volumes } = this.#job
+    const neededBytes = WRITES_PER_CHANGE * sentBytes + MARGIN_BYTES
+    const use = await transfers.checks.volumeUse(toNodeId, volumes, this.#options)
+    if (use === undefined || use.freeBytes >= neededBytes) return undefined
+    const message =
+      `node ${hostnameOf(store, toNodeId)} lacks disk space for the final copy, which may ` +
+      `need ${sizeText(neededBytes)}`
+    return new FailedCheck('destination', message)
   }
 
   async #copyFinally(step: MoveStep): Promise<void> {
     const { store } = this.#components
     // A slot without a running task has no first copy.
-    await this.#checks(step).assertPossible()
+    await this.#assertPossible()
     const startIndex = store.index
     const snapshot = await this.#copy({ markSource: releasesSource(store, step) })
     await this.#finishStep(step, snapshot, () => {
@@ -184,9 +221,7 @@ export class JobRunner {
   #finishStep(step: MoveStep, snapshot: Snapshot, isCurrent = () => true): Promise<void> {
     const { store } = this.#components
     return this.#write(() => {
-      const same = readySteps(store, step.fromNodeId).find(
-        (other) => stepKey(other) === stepKey(step),
-      )
+      const same = readySteps(store, step.fromNodeId).find(({ key }) => key === step.key)
       if (same !== undefined && isCurrent()) return recordsAfterStep(store, same, snapshot)
       throw new SwarmError('ABORTED', 'a task has used the volumes during the copy')
     })
@@ -202,7 +237,7 @@ export class JobRunner {
       current.nodeId,
       ...copies.filter((copy) => copy.nodeId === nodeId).map(({ sourceNodeId }) => sourceNodeId),
     ])
-    const options = { signal: this.#signal, sourceNodeIds: [...new Set(sources)] }
+    const options = { ...this.#options, sourceNodeIds: [...new Set(sources)] }
     const states = exists ? await this.#components.transfers.inspect(nodeId, volumes, options) : []
     const lost = volumes.filter((_, position) => states[position] !== 'copy')
     if (lost.length === 0) return true
@@ -213,15 +248,14 @@ export class JobRunner {
 
   /** Removes the records of slots that were scaled away, if their volumes have been deleted too. */
   async #maybeForget(): Promise<boolean> {
-    const { store, proposer } = this.#components
+    const { store, proposer, transfers } = this.#components
     const { records, fromNodeId, volumes } = this.#job
-    const options = { signal: this.#signal }
-    const states = await this.#components.transfers.inspect(fromNodeId, volumes, options)
+    const states = await transfers.inspect(fromNodeId, volumes, this.#options)
     const isUnused = (record: SlotVolumes): boolean =>
       store.find('tasks', 'slot', slotKey(record)).length === 0
     if (states.some((state) => state !== 'missing') || !records.every(isUnused)) return false
     const actions = records.map(({ id }) => ({ type: 'remove', table: 'slotVolumes', id }) as const)
-    await proposer.propose(actions, options)
+    await proposer.propose(actions, this.#options)
     return true
   }
 
@@ -238,7 +272,7 @@ export class JobRunner {
 
   async #write(derive: () => readonly SlotVolumes[]): Promise<void> {
     const { store, proposer } = this.#components
-    const signal = this.#signal
+    const { signal } = this.#options
     const unlessEmpty: Proposer = {
       async propose(actions) {
         signal.throwIfAborted()

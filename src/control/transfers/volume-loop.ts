@@ -5,33 +5,31 @@
  * same node never overlap.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { defined } from '../../base/assert.ts'
 import { backoffMs } from '../../base/backoff.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { LoopBody, LoopContext } from '../../store/loops/loop.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Change } from '../../store/view.ts'
-import { isReleased } from '../model/task-state.ts'
-import { changedRecords, type Route } from '../volumes/copy-records.ts'
-import { Destinations } from '../scheduler/destinations.ts'
 import { overlaps } from '../model/shared-volumes.ts'
+import { isReleased } from '../model/task-state.ts'
+import { Destinations } from '../scheduler/destinations.ts'
+import { changedRecords, type Route } from '../volumes/copy-records.ts'
+import type { TransferComponents } from './interfaces.ts'
 import { findJobs, type Job } from './job-finder.ts'
 import { JobRunner } from './job-runner.ts'
-import type { TransferComponents } from './interfaces.ts'
 
 /**
  * For each kind of job, most urgent first: how many run concurrently, and the delays after
  * failures. The kinds do not share a limit, because services are down during the first two.
  */
-const LIMITS: ReadonlyMap<Job['phase'], { runningMax: number; minMs: number; maxMs: number }> =
-  new Map([
-    ['checking', { runningMax: 16, minMs: 250, maxMs: 10_000 }],
-    ['final-copy', { runningMax: 8, minMs: 250, maxMs: 30_000 }],
-    ['first-copy', { runningMax: 2, minMs: 1_000, maxMs: 60_000 }],
-    ['scheduled', { runningMax: 2, minMs: 1_000, maxMs: 600_000 }],
-    ['verifying', { runningMax: 4, minMs: 10_000, maxMs: 600_000 }],
-  ])
+const LIMITS = {
+  checking: { runningMax: 16, minMs: 250, maxMs: 10_000 },
+  'final-copy': { runningMax: 8, minMs: 250, maxMs: 30_000 },
+  'first-copy': { runningMax: 2, minMs: 1_000, maxMs: 60_000 },
+  scheduled: { runningMax: 2, minMs: 1_000, maxMs: 600_000 },
+  verifying: { runningMax: 4, minMs: 10_000, maxMs: 600_000 },
+}
 
 export const VERIFY_INTERVAL_MS = 300_000
 
@@ -79,7 +77,6 @@ export class VolumeLoop implements LoopBody {
     this.#onReport(change)
     if (table === 'tasks') this.#onTask(before, after)
     else if (table === 'nodes') this.#onNode(id, before, after)
-    else if (table === 'slotVolumes' && before !== undefined) this.#mark(before.current.nodeId)
   }
 
   #onTask(before: Task | undefined, after: Task | undefined): void {
@@ -108,11 +105,8 @@ export class VolumeLoop implements LoopBody {
     this.#mark(id)
     for (const { current } of this.#components.store.find('slotVolumes', 'copyNodeId', id))
       this.#mark(current.nodeId)
-    if (
-      before?.status.state === after?.status.state &&
-      isDeepStrictEqual(before?.spec, after?.spec)
-    )
-      return
+    const isSameState = before?.status.state === after?.status.state
+    if (isSameState && isDeepStrictEqual(before?.spec, after?.spec)) return
     // A pair may now have a third node for its scheduled copies.
     for (const nodeId of this.#components.emptyPlan()?.indexes.standbysByPartner.groups() ?? [])
       this.#mark(nodeId)
@@ -134,7 +128,7 @@ export class VolumeLoop implements LoopBody {
     const nowMs = clock.monotonicMs()
     for (const [nodeId, atMs] of this.#reviewAtMs) if (atMs <= nowMs) this.#review(nodeId, nowMs)
     const entries = [...this.#entries.values()].toSorted((a, b) => a.startAtMs - b.startAtMs)
-    for (const [phase, { runningMax }] of LIMITS) {
+    for (const [phase, { runningMax }] of Object.entries(LIMITS)) {
       for (const entry of entries.filter(({ job }) => job.phase === phase)) {
         if (entry.overdueAtMs <= nowMs) this.#reportOverdue(entry)
         const running = [...this.#running.values()].filter((job) => job.phase === phase)
@@ -180,10 +174,8 @@ export class VolumeLoop implements LoopBody {
     let { job } = entry
     let obstacle: string | undefined
     if (job.phase === 'scheduled') {
-      const [destinations, usages] = [
-        new Destinations(plan, job.records, 'copy'),
-        plan.allocations.usages(),
-      ]
+      const destinations = new Destinations(plan, job.records, 'copy')
+      const usages = plan.allocations.usages()
       job = { ...job, toNodeId: destinations.forCopy(usages) ?? '' }
       if (job.toNodeId === '') obstacle = destinations.obstacle(usages)
       if (this.#hasConflict(job)) return
@@ -222,8 +214,7 @@ export class VolumeLoop implements LoopBody {
       if (job.phase === 'scheduled') entry.overdueAtMs = entry.startAtMs + job.overdueAfterMs
     } catch (error) {
       if (entry.abort.signal.aborted) return
-      entry.startAtMs =
-        clock.monotonicMs() + backoffMs(entry.failures, defined(LIMITS.get(phase), phase))
+      entry.startAtMs = clock.monotonicMs() + backoffMs(entry.failures, LIMITS[phase])
       entry.failures += 1
       const fields = { phase, fromNodeId, toNodeId, volumes, failures: entry.failures }
       log.warn({ ...fields, err: error }, 'could not copy volumes; retrying')

@@ -4,13 +4,13 @@
  */
 import { identifierFrom } from '../../base/identifiers.ts'
 import { includes, type VolumeVersion } from '../../store/specs/volume-version.ts'
-import { LEFT_MESSAGE } from '../../store/tables/nodes.ts'
 import type { SlotData, VolumeClaim } from '../../store/tables/slot-volumes.ts'
 import { isUnchangedCopy, storedVolumeId } from '../../store/tables/volumes.ts'
 import type { StoredVolume, VolumeReport } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isAtSite } from '../model/site-slots.ts'
+import { isGone } from '../model/node-condition.ts'
 import { ownersOf } from '../model/shared-volumes.ts'
+import { isAtSite } from '../model/site-slots.ts'
 
 /** How a node's volume differs from the claimed one. */
 export type Mismatch =
@@ -94,8 +94,7 @@ export function findLaterNodeId(
   // The last report of that source may be on a branch that has been dismissed since.
   const holders = otherHolders(store, sourceId ? { ...data, dismissedBranches: [] } : data, name)
   const [later, rival] = holders.filter(({ nodeId, state, version }) => {
-    const node = store.get('nodes', nodeId)
-    if (node?.status.message === LEFT_MESSAGE || !isAtSite(node, data.site)) return false
+    if (isGone(store, nodeId) || !isAtSite(store.get('nodes', nodeId), data.site)) return false
     if (sourceId !== undefined) return nodeId === sourceId && state !== 'leftover'
     const isDescendant = state === 'live' && isNewer(version, own) && includes(version, claimed)
     return isDescendant && trustedIds.includes(nodeId)
@@ -117,7 +116,7 @@ function laterSourceId(
 }
 
 /** Returns the other nodes' volumes of that name that no slot uses and no user has dismissed. */
-export function otherHolders(store: StoreView, data: SlotData, name: string): StoredVolume[] {
+function otherHolders(store: StoreView, data: SlotData, name: string): StoredVolume[] {
   const { current, abandoned, dismissedBranches = [] } = data
   return reportsNamed(store, name).filter(({ nodeId, version }) => {
     if ([current, ...abandoned].some((location) => location.nodeId === nodeId)) return false

@@ -1,12 +1,18 @@
 /** Keeps track of the copies of each slot's volumes (`store/tables/slot-volumes.ts`). */
 import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../../base/clock.ts'
-import { features } from '../../store/features.ts'
 import { dataPolicy } from '../../store/specs/data-policy.ts'
-import type { SlotVolumes, VolumeCopy } from '../../store/tables/slot-volumes.ts'
+import type {
+  SlotData,
+  SlotVolumes,
+  VolumeCopy,
+  VolumeLocation,
+} from '../../store/tables/slot-volumes.ts'
 import { proposeContended } from '../../store/transactions/contended-proposal.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { Change, StoreView } from '../../store/view.ts'
+import type { SiteView } from '../model/site-slots.ts'
+import { storable } from './older-formats.ts'
 
 /** Maximum number of nodes with copies that a slot remembers. The oldest is forgotten first. */
 const COPY_NODES_MAX = 4
@@ -15,7 +21,15 @@ const COPY_NODES_MAX = 4
 export const LOCATIONS_MAX = 8
 
 /** Maximum number of dismissed branches per slot. The oldest is forgotten first. */
-export const DISMISSED_MAX = 32
+const DISMISSED_MAX = 32
+
+/** The fields that no longer apply once a slot's data is on another node. */
+export const ON_NEW_NODE = {
+  move: undefined,
+  copyError: undefined,
+  isMissing: undefined,
+  isNodeRevoked: undefined,
+}
 
 /** The volumes that travel between two nodes. */
 export interface Route {
@@ -37,20 +51,14 @@ export interface FinishedCopy extends Route {
 export type CompleteCopy = Omit<VolumeCopy, 'volume'>
 
 /** Returns the slot's complete copies, newest first. */
-export function completeCopies({
-  current,
-  copies = [],
-}: Pick<SlotVolumes, 'current' | 'copies'>): CompleteCopy[] {
+export function completeCopies({ current, copies = [] }: SlotData): CompleteCopy[] {
   const needed = copies.filter(({ volume }) => current.volumes.includes(volume))
   return [...Map.groupBy(needed, ({ nodeId }) => nodeId).values()]
     .flatMap((onNode) => (onNode.length === current.volumes.length ? onNode.slice(0, 1) : []))
     .toSorted((a, b) => b.index - a.index)
 }
 
-type OptionalField = Exclude<
-  keyof SlotVolumes,
-  'id' | 'meta' | 'serviceId' | 'slot' | 'current' | 'abandoned'
->
+type OptionalField = Exclude<keyof SlotData, 'current' | 'abandoned'>
 
 /** Returns the record with new optional fields. Undefined or an empty list removes a field. */
 export function withFields<T extends Pick<SlotVolumes, OptionalField>>(
@@ -66,19 +74,33 @@ export function withFields<T extends Pick<SlotVolumes, OptionalField>>(
   return changed
 }
 
+export function withDismissed<T extends SlotData>(record: T, branches: readonly string[]): T {
+  const all = new Set([...(record.dismissedBranches ?? []), ...branches])
+  return withFields(record, { dismissedBranches: [...all].slice(-DISMISSED_MAX) })
+}
+
+export function locationOn(
+  view: SiteView,
+  nodeId: string,
+  volumes: readonly string[],
+): VolumeLocation {
+  return { nodeId, hostname: view.get('nodes', nodeId)?.description.hostname ?? nodeId, volumes }
+}
+
 /** Returns the actions that write those of the records that differ from the stored ones. */
 export function writeRecords(store: StoreView, records: readonly SlotVolumes[]): Action[] {
   return records
+    .map((record) => storable(store, record))
     .filter((record) => !isDeepStrictEqual(record, store.get('slotVolumes', record.id)))
     .map(({ meta, ...object }) => {
       return { type: 'update', table: 'slotVolumes', object, version: meta.version }
     })
 }
 
-/** Returns the record that has changed, or the records of the service that has. */
-export function changedRecords(store: StoreView, { table, id, after }: Change): SlotVolumes[] {
-  if (table === 'services') return store.find('slotVolumes', 'serviceId', id)
-  return table === 'slotVolumes' && after !== undefined ? [after] : []
+/** Returns a changed record as it was and as it is, or the records of a changed service. */
+export function changedRecords(store: StoreView, change: Change): SlotVolumes[] {
+  if (change.table === 'services') return store.find('slotVolumes', 'serviceId', change.id)
+  return change.table === 'slotVolumes' ? [change.after ?? [], change.before ?? []].flat() : []
 }
 
 /**
@@ -139,13 +161,8 @@ function withCopy(
   copy: FinishedCopy & Pick<VolumeCopy, 'index'>,
 ): SlotVolumes {
   const { toNodeId: nodeId, takenMs, index, keptAs } = copy
-  const entry = {
-    nodeId,
-    sourceNodeId: copy.fromNodeId,
-    takenMs,
-    index,
-    ...(copy.isLeftover && { isLeftover: true as const }),
-  }
+  const kind = copy.isLeftover && { isLeftover: true as const }
+  const entry = { nodeId, sourceNodeId: copy.fromNodeId, takenMs, index, ...kind }
   const own = record.current.volumes.filter((name) => copy.volumes.includes(name))
   const all = [
     ...(withoutCopies(record, nodeId, own).copies ?? []),
@@ -154,8 +171,7 @@ function withCopy(
     .filter((other) => store.get('nodes', other.nodeId) !== undefined)
     .toSorted((a, b) => a.index - b.index)
   const nodeIds = [...new Set(all.toReversed().map((other) => other.nodeId))]
-  const hostname = store.get('nodes', nodeId)?.description.hostname ?? nodeId
-  const renamed = keptAs.length === 0 ? [] : [{ nodeId, hostname, volumes: keptAs }]
+  const renamed = keptAs.length === 0 ? [] : [locationOn(store, nodeId, keptAs)]
   // The names of the abandoned volumes now belong to the copy.
   const abandoned = record.abandoned.flatMap((location) => {
     if (location.nodeId !== nodeId) return location
@@ -164,7 +180,6 @@ function withCopy(
   })
   // If there was nothing to rename, the abandoned data is gone, which must not end the notice.
   const isLost =
-    features(store).volumeIdentities &&
     keptAs.length === 0 &&
     record.usedCopy === undefined &&
     record.abandoned.some((location) => location.nodeId === nodeId)

@@ -1,31 +1,35 @@
 /** Finds data that a slot should be using and is not, and says what the user can do about it. */
-import { features } from '../../store/features.ts'
+import { shellWord } from '../../base/wording.ts'
+import { isComposeMount } from '../../store/specs/compose-mounts.ts'
+import { SITE_LABEL, siteOf } from '../../store/specs/node-labels.ts'
 import { findPair, wantsStandby } from '../../store/specs/standby.ts'
 import { includes } from '../../store/specs/volume-version.ts'
-import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
-import { lacksData, missingVolumesOf, slotKey } from '../../store/tables/tasks.ts'
+import { lacksData, missingVolumesOf, type Task } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy, type StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isGone, hasStopped } from '../model/node-condition.ts'
 import { isJob } from '../model/service-mode.ts'
-import { isPending, shouldRun, withoutStandbys } from '../model/task-state.ts'
+import { isAtSite, onlySlot } from '../model/site-slots.ts'
+import { isPending, shouldRun } from '../model/task-state.ts'
+import { formatVolumes } from '../model/task-volumes.ts'
 import { claimsOf, reportOf, reportsNamed, startsAfresh, unmergedVolumes } from './claims.ts'
 import { hostnameOf, nodeReference, timeText } from './move-text.ts'
-import {
-  allowsNode,
-  hasOneSlot,
-  partnersOf,
-  plainVolumeNames,
-  sharersOf,
-  type Sharer,
-} from './partners.ts'
-import { formatVolumes } from '../model/task-volumes.ts'
-import { policyOf } from './volume-policy.ts'
-import { volumeView } from './volume-records.ts'
-import type { VolumeTrouble } from './volume-status.ts'
-import { isComposeMount } from '../../store/specs/compose-mounts.ts'
-import { onlySlot, siteOfSlot } from '../model/site-slots.ts'
+import { allowsNode, hasOneSlot, partnersOf, plainVolumeNames } from './partners.ts'
+import { sitesOfVolume } from './site-volumes.ts'
+import { dataOfRecord, type SlotDataView } from './slot-data.ts'
+
+export interface VolumeTrouble {
+  readonly reason: string
+  readonly advice: string
+  /** The nodes whose absence may be the real cause. */
+  readonly dependsOn?: readonly string[]
+}
+
+/** Returns the task that its node holds back for lack of data, if there is one. */
+export function heldTask(store: StoreView, tasks: readonly Task[]): Task | undefined {
+  return tasks.find((task) => shouldRun(task) && lacksData(task) && !hasStopped(store, task))
+}
 
 /** Returns the volumes on other nodes that have writes without which the slot has continued. */
 export function divergedVolumes(store: StoreView, record: SlotVolumes): StoredVolume[] {
@@ -51,103 +55,72 @@ function hasForked(store: StoreView, record: SlotVolumes, volume: StoredVolume):
     .some((version) => version.branch === claimed?.branch && !includes(volume.version, version))
 }
 
+interface Split {
+  readonly partner: SlotDataView
+  readonly names: readonly string[]
+}
+
 /** Returns the partners that have their own volumes of the slot's names, on another node. */
-export function splitPartners(
-  store: StoreView,
-  record: SlotVolumes,
-): (Sharer & { readonly names: readonly string[] })[] {
+export function splitPartners({ store, service, slot, site, record }: SlotDataView): Split[] {
+  if (slot !== onlySlot(service, site)) return []
   const { current, separate = [] } = record
-  const owner = store.get('services', record.serviceId)
-  const site = owner && siteOfSlot(store, owner, record.slot)
-  if (owner === undefined || record.slot !== onlySlot(owner, site)) return []
-  const { spec } = owner
-  const mounted = plainVolumeNames(spec).filter((name) => current.volumes.includes(name))
-  return partnersOf(volumeView(store), spec, mounted, site).flatMap(
-    ({ record: other, ...partner }) => {
-      if (other === undefined || other.current.nodeId === current.nodeId) return []
-      const accepted = [...separate, ...(other.separate ?? [])]
-      const names = mounted.filter(
-        (n) => other.current.volumes.includes(n) && !accepted.includes(n),
-      )
-      return names.length === 0 ? [] : { ...partner, record: other, names }
-    },
-  )
+  const mounted = plainVolumeNames(service.spec).filter((name) => current.volumes.includes(name))
+  return partnersOf(store, service.spec, mounted, site).flatMap((each) => {
+    const partner = dataOfRecord(store, each.record)
+    if (partner === undefined || partner.current.nodeId === current.nodeId) return []
+    const accepted = [...separate, ...(partner.record.separate ?? [])]
+    const names = mounted.filter(
+      (n) => partner.current.volumes.includes(n) && !accepted.includes(n),
+    )
+    return names.length === 0 ? [] : { partner, names }
+  })
 }
 
 /** Reports a task that waits for data which its node has lost, or whose node is gone for good. */
-export function missingTrouble(
-  store: StoreView,
-  service: Service,
-  record: SlotVolumes,
-): VolumeTrouble | undefined {
-  const { current, move } = record
-  const tasks = withoutStandbys(store.find('tasks', 'slot', slotKey(record)).filter(shouldRun))
-  const held = tasks.find((task) => lacksData(task) && !hasStopped(store, task))
+export function missingTrouble(data: SlotDataView): VolumeTrouble | undefined {
+  const { store, record, current, tasks } = data
+  const held = heldTask(store, tasks)
   const names = held ? missingVolumesOf(held) : current.volumes
-  let reason = held?.status.err
-  if (reason === undefined) {
-    if (!isGone(store, current.nodeId) || !tasks.some(isPending) || move !== undefined)
-      return undefined
-    if (startsAfresh(record) || !policyOf(volumeView(store), service, record).waitsBecause)
-      return undefined
-    const fate = record.isNodeRevoked ? 'was revoked' : 'has left the swarm'
-    const home = `node ${current.hostname}, which has ${formatVolumes(names)}`
-    reason = `waiting for its data: ${home}, ${fate}`
-  }
-  return choiceTrouble(store, service, record, { reason, names })
+  if (held?.status.err !== undefined) return choiceTrouble(data, held.status.err, names)
+  if (!isGone(store, current.nodeId) || !tasks.some(isPending) || data.move) return undefined
+  if (data.policy.waitsBecause === undefined) return undefined
+  const fate = record.isNodeRevoked ? 'was revoked' : 'has left the swarm'
+  const home = `node ${current.hostname}, which has ${formatVolumes(names)}`
+  return choiceTrouble(data, `waiting for its data: ${home}, ${fate}`, names)
 }
 
 /** Says what a task that waits for a node that is down could start on instead. */
-export function waitingNote(
-  store: StoreView,
-  service: Service,
-  record: SlotVolumes,
-): VolumeTrouble | undefined {
-  const { current, move } = record
-  if (!features(store).volumeIdentities || move !== undefined || startsAfresh(record))
-    return undefined
-  const node = store.get('nodes', current.nodeId)
+export function awayTrouble(data: SlotDataView): VolumeTrouble | undefined {
+  const { service, record, current, node } = data
+  if (!data.isChecked || data.move !== undefined || startsAfresh(record)) return undefined
   // `skein deploy` pins such a service by itself, so a drain needs the same explanation.
-  const isHeld =
-    node?.spec.Availability === 'drain' &&
-    service.spec.TaskTemplate.ContainerSpec.Mounts?.some(isComposeMount) === true
-  const isAway = node?.status.state === 'down' || isHeld
-  if (!isAway || !store.find('tasks', 'slot', slotKey(record)).some(isPending)) return undefined
-  const reason = `the latest data is on node ${current.hostname}`
-  return choiceTrouble(store, service, record, { reason, names: current.volumes })
+  const { Mounts = [] } = service.spec.TaskTemplate.ContainerSpec
+  const isHeld = node?.spec.Availability === 'drain' && Mounts.some(isComposeMount)
+  if (!(isHeld || node?.status.state === 'down') || !data.tasks.some(isPending)) return undefined
+  return choiceTrouble(data, `the latest data is on node ${current.hostname}`, current.volumes)
 }
 
-function choiceTrouble(
-  store: StoreView,
-  service: Service,
-  record: SlotVolumes,
-  { reason, names }: { readonly reason: string; readonly names: readonly string[] },
-): VolumeTrouble {
-  const { nodeId: homeId } = record.current
-  const holders = holdersOf(store, record, names)
-  const command = acceptCommand(service, record)
+function choiceTrouble(data: SlotDataView, cause: string, names: readonly string[]): VolumeTrouble {
+  const { store, current } = data
+  const holders = holdersOf(data, names)
   // A volume that has been restored on the slot's own node has a new ID.
-  const isRestored = names.every((name) => reportOf(store, homeId, name)?.state === 'changed')
-  const nodeIds = [...(isRestored ? [homeId] : []), ...holders.map(({ nodeId }) => nodeId)]
-  const nodeId = nodeIds.find((id) =>
-    allowsNode(store, service, id, siteOfSlot(store, service, record.slot)),
-  )
-  const use = (id: string): string =>
-    `; to continue with the data on ${hostnameOf(store, id)}: ` +
-    command(`--node ${nodeReference(store, id)}`)
-  const option = nodeId ? use(nodeId) : `, or restore it and run: ${command('--node NODE')}`
+  const isRestored = names.every((n) => reportOf(store, current.nodeId, n)?.state === 'changed')
+  const { nodeId } =
+    [...(isRestored ? [current] : []), ...holders].find((each) => {
+      return allowsNode(store, data.service, each.nodeId, data.site)
+    }) ?? {}
+  const option = nodeId
+    ? `; to continue with the data on ${hostnameOf(store, nodeId)}: ${useCommand(data, nodeId)}`
+    : `, or restore it and run: ${acceptCommand(data, '--node NODE')}`
+  const empty = acceptCommand(data, '--start-empty')
   return {
-    reason: [reason, ...holders.map((holder) => holderText(store, holder))].join('; '),
-    advice: `bring back the disk or the node${option}; to start empty: ${command('--start-empty')}`,
+    reason: [cause, ...holders.map((holder) => holderText(store, holder))].join('; '),
+    advice: `bring back the disk or the node${option}; to start empty: ${empty}`,
   }
 }
 
 /** Returns the other nodes' versions of the claimed volumes, one for each node, newest first. */
-function holdersOf(
-  store: StoreView,
-  record: SlotVolumes,
-  names: readonly string[],
-): StoredVolume[] {
+function holdersOf({ store, record }: SlotDataView, names: readonly string[]): StoredVolume[] {
   const holders = claimsOf(record)
     .filter(({ name }) => names.includes(name))
     .flatMap(({ name, version: claimed }) => {
@@ -168,61 +141,70 @@ function holderText(store: StoreView, holder: StoredVolume): string {
   return `node ${hostnameOf(store, nodeId)} has ${data}`
 }
 
-export function divergedTrouble(
-  store: StoreView,
-  service: Service,
-  record: SlotVolumes,
-): VolumeTrouble | undefined {
+export function divergedTrouble(data: SlotDataView): VolumeTrouble | undefined {
+  const { store, service, record } = data
   const [other] = divergedVolumes(store, record)
   if (other === undefined) return undefined
   // The service that has the standby reports this for its jobs too.
-  const sharers = isJob(service.spec) ? sharersOf(volumeView(store), service.spec, record) : []
+  const sharers = isJob(service.spec) ? data.sharers : []
   if (sharers.some((sharer) => wantsStandby(sharer.service.spec.Labels))) return undefined
   const [here, there] = [record.current.hostname, hostnameOf(store, other.nodeId)]
-  const subject = `volume ${other.name} on node ${here}`
-  const reason = `${subject} lacks writes that were made on node ${there}`
-  if (findPair(store, record)?.standbyNodeId === other.nodeId) {
-    const advice = `once ${here} and ${there} are connected, they choose one and keep the other`
-    return { reason, advice }
-  }
-  return {
-    reason,
-    advice:
-      `to keep the data on ${here}: skein service accept-volumes ${service.spec.Name}; to switch, ` +
-      `scale to 0 and run: ${acceptCommand(service, record)(`--node ${nodeReference(store, other.nodeId)}`)}`,
-  }
+  const reason = `volume ${other.name} on node ${here} lacks writes that were made on node ${there}`
+  const advice =
+    findPair(store, record)?.standbyNodeId === other.nodeId
+      ? `once ${here} and ${there} are connected, they choose one and keep the other`
+      : `to keep the data on ${here}: skein service accept-volumes ${service.spec.Name}; ` +
+        `to switch, scale to 0 and run: ${useCommand(data, other.nodeId)}`
+  return { reason, advice }
 }
 
 /** Only the younger of two partners is reported. */
-export function splitTrouble(
-  store: StoreView,
-  service: Service,
-  record: SlotVolumes,
-): VolumeTrouble | undefined {
-  const split = splitPartners(store, record).find((other) => {
-    return other.service.meta.createdVersion < service.meta.createdVersion
+export function splitTrouble(data: SlotDataView): VolumeTrouble | undefined {
+  const split = splitPartners(data).find(({ partner }) => {
+    return partner.service.meta.createdVersion < data.service.meta.createdVersion
   })
   if (split === undefined) return undefined
-  const [name, otherName] = [service.spec.Name, split.service.spec.Name]
-  const { nodeId, hostname: there } = split.record.current
-  const join = (mover: Pick<Sharer, 'service' | 'record'>, owner: string, id: string): string =>
-    `to use the files of ${owner}, stop ${mover.service.spec.Name} and run: ` +
-    acceptCommand(mover.service, mover.record)(`--node ${nodeReference(store, id)}`)
-  const options = [
-    `if that is intended: skein service accept-volumes ${name}`,
-    allowsNode(store, service, nodeId) && join({ service, record }, otherName, nodeId),
-    allowsNode(store, split.service, record.current.nodeId) &&
-      join(split, name, record.current.nodeId),
-  ]
+  const { partner, names } = split
+  const join = (own: SlotDataView, { service, current }: SlotDataView): string | false =>
+    allowsNode(data.store, own.service, current.nodeId) &&
+    `to use the files of ${service.spec.Name}, stop ${own.service.spec.Name} and run: ` +
+      useCommand(own, current.nodeId)
+  const accept = `if that is intended: skein service accept-volumes ${data.service.spec.Name}`
   return {
     reason:
-      `its ${formatVolumes(split.names)} is on node ${record.current.hostname}, but service ` +
-      `${otherName} has other files under that name on node ${there}`,
-    advice: options.filter(Boolean).join('; '),
+      `its ${formatVolumes(names)} is on node ${data.current.hostname}, but service ` +
+      `${partner.service.spec.Name} has other files under that name on node ${partner.current.hostname}`,
+    advice: [accept, join(data, partner), join(partner, data)].filter(Boolean).join('; '),
   }
 }
 
-function acceptCommand({ spec }: Service, { slot, site }: SlotVolumes): (flags: string) => string {
-  const slotFlag = hasOneSlot(spec) && site === undefined ? '' : ` --slot ${slot}`
-  return (flags) => `skein service accept-volumes ${flags}${slotFlag} ${spec.Name}`
+function useCommand(data: SlotDataView, nodeId: string): string {
+  return acceptCommand(data, `--node ${nodeReference(data.store, nodeId)}`)
+}
+
+function acceptCommand({ service: { spec }, slot, record }: SlotDataView, flags: string): string {
+  const slotFlag = hasOneSlot(spec) && record.site === undefined ? '' : ` --slot ${slot}`
+  return `skein service accept-volumes ${flags}${slotFlag} ${spec.Name}`
+}
+
+/** Reports a site's data on a node that has since been given another site, or none. */
+export function offSiteTrouble({ store, site, record }: SlotDataView): VolumeTrouble | undefined {
+  if (site === undefined) return undefined
+  for (const { nodeId, volumes } of [record.current, ...record.abandoned]) {
+    const node = store.get('nodes', nodeId)
+    if (node === undefined || isAtSite(node, site)) continue
+    const names = volumes.filter((name) => sitesOfVolume(store, nodeId, name).includes(site))
+    if (names.length === 0) continue
+    const { hostname } = node.description
+    const place = siteOf(node) === '' ? 'has no site' : `is now at site ${siteOf(node)}`
+    const [label, host] = [shellWord(`${SITE_LABEL}=${site}`), shellWord(hostname)]
+    const data = `the data of site ${site} in ${formatVolumes(names)}`
+    return {
+      reason: `node ${hostname} ${place}, but has ${data}`,
+      advice:
+        `to use that data again: skein node update --label-add ${label} ${host}; or back it up ` +
+        `and remove it: skein volume rm --node ${host} ${names.join(' ')}`,
+    }
+  }
+  return undefined
 }

@@ -9,7 +9,6 @@ import { includes } from '../../store/specs/volume-version.ts'
 import type { Service } from '../../store/tables/services.ts'
 import {
   isTerminal,
-  lacksData,
   missingVolumesOf,
   startedVolumesOf,
   type Task,
@@ -17,23 +16,22 @@ import {
 import type { VolumeReport } from '../../store/tables/volumes.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { hasStopped } from '../model/node-condition.ts'
-import { byAge, shouldRun } from '../model/task-state.ts'
-import { reportOf, type Mismatch } from './claims.ts'
-import { hostnameOf, nodeReference } from './move-text.ts'
+import { byAge } from '../model/task-state.ts'
 import { formatVolumes } from '../model/task-volumes.ts'
-import type { VolumeTrouble } from './volume-status.ts'
+import { mismatchText, reportOf } from './claims.ts'
+import { heldTask, type VolumeTrouble } from './data-conflicts.ts'
+import { hostnameOf, nodeReference } from './move-text.ts'
 
-/** Returns how `found` falls short of the task's data, if the task must wait for that. */
-export function globalMismatch(
+/** Completes the sentence "node NAME …" if the task must wait for the volume. */
+export function globalObstacle(
   store: StoreView,
   task: Task,
   name: string,
   found: VolumeReport | undefined,
-): Mismatch | undefined {
-  const spec = store.get('services', task.serviceId)?.spec ?? {}
+): string | undefined {
+  const spec = store.get('services', task.serviceId)?.spec
   const waitsForVolumes = store.cluster()?.spec.WaitForVolumes
-  if (dataPolicy(spec, { waitsForVolumes }).onLoss === 'copy-or-empty') return undefined
+  if (!spec || dataPolicy(spec, { waitsForVolumes }).onLoss === 'copy-or-empty') return undefined
   const expected = store
     .find('tasks', 'nodeId', task.nodeId)
     .filter(({ serviceId }) => serviceId === task.serviceId)
@@ -41,18 +39,14 @@ export function globalMismatch(
     .flatMap((other) => startedVolumesOf(other) ?? [])
     .findLast((volume) => volume.name === name)?.version
   if (expected === undefined || (found && includes(found.version, expected))) return undefined
-  if (found === undefined) return { type: 'missing' }
-  return { type: found.version.volumeId === expected.volumeId ? 'older' : 'different' }
+  const type = found?.version.volumeId === expected.volumeId ? 'older' : 'different'
+  return mismatchText(store, name, { type: found ? type : 'missing' })
 }
 
 /** Returns the service's tasks on each node, oldest first. */
 function histories(store: StoreView, { id }: Service): Task[][] {
   const tasks = store.find('tasks', 'serviceId', id).filter(({ slot }) => slot === 0)
   return [...Map.groupBy(tasks.toSorted(byAge), ({ nodeId }) => nodeId).values()]
-}
-
-function heldTask(store: StoreView, history: readonly Task[]): Task | undefined {
-  return history.find((task) => shouldRun(task) && lacksData(task) && !hasStopped(store, task))
 }
 
 /** Returns the names under which the node's last task has found other data than an earlier one. */
@@ -106,20 +100,18 @@ export function releaseGlobalTasks(
   service: Service,
   nodeId: string | undefined,
 ): Action[] {
-  const refusal = (problem: string): SwarmError =>
-    new SwarmError('FAILED_PRECONDITION', `service "${service.spec.Name}": ${problem}`)
   const actions = histories(store, service).flatMap((history) => {
     const held = heldTask(store, history)
     if (held === undefined || (nodeId ?? held.nodeId) !== held.nodeId) return []
     const other = missingVolumesOf(held).find((name) => reportOf(store, held.nodeId, name))
     if (nodeId !== undefined || other === undefined) return forget(history)
     const problem = `node ${hostnameOf(store, held.nodeId)} has other data in volume ${other}`
-    throw refusal(`${problem}; remove that volume, or continue with it by using --node`)
+    throw refusal(service, `${problem}; remove that volume, or continue with it by using --node`)
   })
   if (actions.length === 0)
-    throw refusal(`no task ${nodeId ? 'on that node ' : ''}is waiting for data`)
+    throw refusal(service, `no task ${nodeId ? 'on that node ' : ''}is waiting for data`)
   if (actions.length <= TRANSACTION_ACTIONS_MAX) return actions
-  throw refusal('too many tasks are waiting; choose their nodes one by one with --node')
+  throw refusal(service, 'too many tasks are waiting; choose their nodes one by one with --node')
 }
 
 function forget(tasks: readonly Task[]): Action[] {
@@ -128,4 +120,8 @@ function forget(tasks: readonly Task[]): Action[] {
     .map(({ meta, status: { volumes: _volumes, ...status }, ...task }) => {
       return { type: 'update', table: 'tasks', object: { ...task, status }, version: meta.version }
     })
+}
+
+export function refusal({ spec }: Service, problem: string): SwarmError {
+  return new SwarmError('FAILED_PRECONDITION', `service "${spec.Name}": ${problem}`)
 }

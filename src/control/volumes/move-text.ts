@@ -1,14 +1,12 @@
 /** Describes copies and moves of volumes to users. */
 import { formatGoDuration } from '../../formats/quantity.ts'
-import { features, requiredRelease } from '../../store/features.ts'
 import type { SlotData } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
-import { completeCopies } from './copy-records.ts'
 import { formatVolumes } from '../model/task-volumes.ts'
+import { completeCopies } from './copy-records.ts'
+import { releaseForMoves } from './older-formats.ts'
 
-type Nodes = Pick<StoreView, 'get'>
-
-export function hostnameOf(store: Nodes, nodeId: string): string {
+export function hostnameOf(store: Pick<StoreView, 'get'>, nodeId: string): string {
   return store.get('nodes', nodeId)?.description.hostname ?? nodeId
 }
 
@@ -29,7 +27,7 @@ export function ageText(ageMs: number): string {
 }
 
 /** Names the copy on a node. The text has no age, because it may be stored in a task. */
-export function copyText(store: Nodes, data: SlotData, nodeId: string): string {
+export function copyText(store: StoreView, data: SlotData, nodeId: string): string {
   const { takenMs = 0 } = completeCopies(data).find((copy) => copy.nodeId === nodeId) ?? {}
   const location = `on node ${hostnameOf(store, nodeId)}`
   return `the copy of ${formatVolumes(data.current.volumes)} ${location} from ${timeText(takenMs)}`
@@ -38,11 +36,8 @@ export function copyText(store: Nodes, data: SlotData, nodeId: string): string {
 /** Describes the progress of a move from a node that is up. */
 export function moveText(store: StoreView, { current, move }: SlotData): string {
   const subject = `${formatVolumes(current.volumes)} from ${current.hostname}`
-  // An older release may have stored the label without knowing it.
-  if (!features(store).volumeMoves) {
-    const release = requiredRelease('volumeMoves')
-    return `cannot move ${subject} until all nodes have Skein ${release} or later`
-  }
+  const release = releaseForMoves(store)
+  if (release) return `cannot move ${subject} until all nodes have Skein ${release} or later`
   if (move?.phase === 'blocked') return `cannot move ${subject}: ${move.error}`
   if (move?.phase !== 'first-copy' && move?.phase !== 'final-copy')
     return `preparing to move ${subject}`

@@ -21,7 +21,7 @@ export function neededByServices(store: StoreView, nodeId: string): (name: strin
   return (name) => matchers.some((matches) => matches(name))
 }
 
-/** The slot's data, its copies, its earlier volumes, and what an unaccepted move has left. */
+/** The slot's data, its copies, its earlier volumes, and what it has abandoned. */
 function recordedNames(record: SlotVolumes, nodeId: string): readonly string[] {
   const { current, abandoned, renamed = [], copies = [], earlier = [] } = record
   const copied = copies.map((copy) => ({ nodeId: copy.nodeId, volumes: [copy.volume] }))

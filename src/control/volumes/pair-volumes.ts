@@ -1,32 +1,38 @@
 /** Keeps the volume records in line with a pair, which copies and switches its data by itself. */
+import { isDeepStrictEqual } from 'node:util'
 import { nameBeforeKept } from '../../store/specs/local-volume.ts'
-import { findPair, partnerOf, wantsStandby } from '../../store/specs/standby.ts'
-import type { Service } from '../../store/tables/services.ts'
-import {
-  slotVolumesId,
-  type SlotVolumes,
-  type VolumeClaim,
-} from '../../store/tables/slot-volumes.ts'
+import { wantsStandby } from '../../store/specs/standby.ts'
+import type { SlotVolumes, VolumeClaim } from '../../store/tables/slot-volumes.ts'
 import { startedVolumesOf, type Task } from '../../store/tables/tasks.ts'
 import type { StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isGone } from '../model/node-condition.ts'
 import type { Plan } from '../plan/plan.ts'
-import { siteOfSlot } from '../model/site-slots.ts'
-import { claimsOf, reportOf } from './claims.ts'
-import { DISMISSED_MAX, LOCATIONS_MAX, withFields, withoutCopies } from './copy-records.ts'
-import { allowsNode, sharersOf } from './partners.ts'
-import { locationOn, withReportedCopies } from './reported-volumes.ts'
-import { ownersOf } from '../model/shared-volumes.ts'
-import { earlierVolumes, hasLocalData, locationOf } from './volume-records.ts'
 import { rollbackOf, type PairedSlot } from '../state/pair-state.ts'
+import { claimsOf, reportOf } from './claims.ts'
+import {
+  LOCATIONS_MAX,
+  ON_NEW_NODE,
+  locationOn,
+  withDismissed,
+  withFields,
+  withoutCopies,
+} from './copy-records.ts'
+import { withReportedCopies } from './reported-volumes.ts'
+import { dataOfRecord, type SlotDataView } from './slot-data.ts'
+import { earlierVolumes, locationOf, ownRecord } from './volume-records.ts'
+
+/** Returns the recorded data of the slot to which a task of a pair belongs, if it has any. */
+export function dataOfPair(plan: Plan, task: Task): SlotDataView | undefined {
+  return dataOfRecord(plan, ownRecord(plan, task))
+}
 
 /**
  * Returns the records of the slot and of its jobs, as they are once the standby is the primary.
  * Nothing counts as abandoned: the nodes' reports show whether any writes were left behind.
  */
-export function recordsAfterTakeover(plan: Plan, service: Service, primary: Task): SlotVolumes[] {
-  const own = ownRecord(plan, primary)
+export function recordsAfterTakeover(plan: Plan, primary: Task): SlotVolumes[] {
+  const own = dataOfPair(plan, primary)
   if (own === undefined) return []
   const location = locationOf(plan, primary)
   const { nodeId } = location
@@ -40,56 +46,14 @@ export function recordsAfterTakeover(plan: Plan, service: Service, primary: Task
     })
     const abandoned = record.abandoned.filter((old) => old.nodeId !== nodeId)
     const current = { ...location, volumes }
-    return withFields<SlotVolumes>(
-      { ...withoutCopies(record, nodeId, volumes), current, abandoned, claims },
-      {
-        earlier: earlierVolumes(record, volumes),
-        move: undefined,
-        copyError: undefined,
-        isMissing: undefined,
-        isNodeRevoked: undefined,
-      },
-    )
+    const next = { ...withoutCopies(record, nodeId, volumes), current, abandoned, claims }
+    return withFields(next, { ...ON_NEW_NODE, earlier: earlierVolumes(record, volumes) })
   }
-  const jobs = sharersOf(plan, service.spec, {
-    ...own,
-    current: { ...own.current, volumes: location.volumes },
-  })
+  const jobs = own.with({ current: { ...own.current, volumes: location.volumes } }).sharers
   return [
-    follow(own, location.volumes),
-    ...jobs.map(({ record }) => follow(record, record.current.volumes)),
+    follow(own.record, location.volumes),
+    ...jobs.map(({ record, current }) => follow(record, current.volumes)),
   ]
-}
-
-/** Returns the record of the task's slot, if the task has local data. */
-export function ownRecord(plan: Plan, task: Task): SlotVolumes | undefined {
-  if (!hasLocalData(plan, task)) return undefined
-  const record = plan.get('slotVolumes', slotVolumesId(task.serviceName, task.slot))
-  return record?.serviceId === task.serviceId ? record : undefined
-}
-
-/** Whether a successor or an operator has given the slot other data than that on the nodes. */
-export function hasOtherData(record: SlotVolumes, nodeIds: readonly string[]): boolean {
-  return !nodeIds.includes(record.current.nodeId) || claimsOf(record).some(({ choice }) => choice)
-}
-
-/** Whether the standby's node is the only one that could take a scheduled copy. */
-export function isCopiedOnlyByPair(
-  store: StoreView,
-  { serviceId, slot, current }: SlotVolumes,
-): boolean {
-  const [pair] = ownersOf(store, current.nodeId, current.volumes).flatMap(
-    (owner) => findPair(store, owner) ?? [],
-  )
-  const service = store.get('services', serviceId)
-  if (pair === undefined || service === undefined) return false
-  return store.list('nodes').every(({ id, spec }) => {
-    return (
-      partnerOf(pair, id) !== undefined ||
-      spec.Availability === 'drain' ||
-      !allowsNode(store, service, id, siteOfSlot(store, service, slot))
-    )
-  })
 }
 
 /**
@@ -110,40 +74,48 @@ export function recordsAfterPair(plan: Plan, paired: PairedSlot): SlotVolumes[] 
 }
 
 /**
+ * Returns the slot's record with the standby's node, if it is not stored like that. The pair keeps
+ * replacing the copy on that node, so the leader must not rely on it.
+ */
+export function recordWithStandby(plan: Plan, standby: Task): SlotVolumes | undefined {
+  const record = ownRecord(plan, standby)
+  if (record === undefined) return undefined
+  const { nodeId: standbyNodeId } = standby
+  const next = { ...withoutCopies(record, standbyNodeId, record.current.volumes), standbyNodeId }
+  return isDeepStrictEqual(next, record) ? undefined : next
+}
+
+/**
  * Turns the diverged data that a standby has set aside into a notice. Its branch is dismissed, so
  * it is reported only once, and not at all if the user has already accepted the loss.
  */
 export function noteKeptVolume(plan: Plan, report: StoredVolume): void {
-  const { nodeId, name, version, state, meta } = report
-  const original = nameBeforeKept(name)
-  if (original === undefined || isGone(plan.store, nodeId)) return
+  const original = nameBeforeKept(report.name)
+  if (original === undefined || isGone(plan.store, report.nodeId)) return
   for (const { id } of plan.store.find('slotVolumes', 'name', original)) {
     const record = plan.get('slotVolumes', id)
-    if (record === undefined || meta.createdVersion < pairedSince(plan, record)) continue
-    const { renamed = [], dismissedBranches = [] } = record
-    if (state === 'removed') {
-      forgetKeptVolume(plan, record, report)
-      continue
-    }
-    const isOwn = claimsOf(record).some((claim) => claim.version?.volumeId === version.volumeId)
-    if (!isOwn || dismissedBranches.includes(version.branch)) continue
-    const isListed = renamed.some((old) => old.nodeId === nodeId && old.volumes.includes(name))
-    const added = isListed ? [] : [locationOn(plan.store, nodeId, [name])]
-    plan.maybePut('slotVolumes', {
-      ...record,
-      abandoned: record.abandoned.filter((old) => old.nodeId !== nodeId),
-      renamed: [...renamed, ...added].slice(-LOCATIONS_MAX),
-      dismissedBranches: [...dismissedBranches, version.branch].slice(-DISMISSED_MAX),
-    })
+    if (record === undefined || report.meta.createdVersion < pairedSince(plan, record)) continue
+    const next = withKeptVolume(plan.store, record, report)
+    if (!isDeepStrictEqual(next, record)) plan.maybePut('slotVolumes', next)
   }
 }
 
-function forgetKeptVolume(plan: Plan, record: SlotVolumes, { nodeId, name }: StoredVolume): void {
-  const renamed = record.renamed?.filter(
-    (old) => old.nodeId !== nodeId || old.volumes.join() !== name,
-  )
-  if (renamed?.length !== record.renamed?.length)
-    plan.maybePut('slotVolumes', withFields(record, { renamed }))
+function withKeptVolume(store: StoreView, record: SlotVolumes, report: StoredVolume): SlotVolumes {
+  const { nodeId, name, version, state } = report
+  const { renamed = [], dismissedBranches = [] } = record
+  if (state === 'removed') {
+    const others = renamed.filter((old) => old.nodeId !== nodeId || old.volumes.join() !== name)
+    return withFields(record, { renamed: others })
+  }
+  const isOwn = claimsOf(record).some((claim) => claim.version?.volumeId === version.volumeId)
+  if (!isOwn || dismissedBranches.includes(version.branch)) return record
+  const isListed = renamed.some((old) => old.nodeId === nodeId && old.volumes.includes(name))
+  const added = isListed ? [] : [locationOn(store, nodeId, [name])]
+  return {
+    ...withDismissed(record, [version.branch]),
+    abandoned: record.abandoned.filter((old) => old.nodeId !== nodeId),
+    renamed: [...renamed, ...added].slice(-LOCATIONS_MAX),
+  }
 }
 
 /** Returns an index. The label or the tasks may have been removed while the pair was cut off. */

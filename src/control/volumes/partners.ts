@@ -3,21 +3,17 @@
  * the same files, so they run on one node, and move and fail over together. Services that
  * have one task at each site are partners within each site.
  */
-import { features } from '../../store/features.ts'
+import { isPerSite } from '../../store/specs/site-replicas.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { slotVolumesId, type SlotData, type SlotVolumes } from '../../store/tables/slot-volumes.ts'
+import { slotVolumesId, type SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isGlobal, isJob, jobSize, replicasOf } from '../model/service-mode.ts'
 import { meetsConstraintExpressions } from '../model/constraints.ts'
-import { localMounts } from '../model/task-volumes.ts'
-import { isPerSite } from '../../store/specs/site-replicas.ts'
-import { isAtSite, nodesAt, onlySlot } from '../model/site-slots.ts'
-
-/** A plan, or a store on its own. */
-export interface RecordView extends Pick<StoreView, 'get'> {
-  readonly store: StoreView
-}
+import { isUsable } from '../model/node-condition.ts'
+import { isGlobal, isJob, jobSize, replicasOf } from '../model/service-mode.ts'
+import { isAtSite, nodesAt, onlySlot, storeOf, type SiteView } from '../model/site-slots.ts'
+import { isCopyable, localVolumeNames } from '../model/task-volumes.ts'
+import { knowsOnlyNames } from './older-formats.ts'
 
 export interface Partner {
   readonly service: Service
@@ -33,63 +29,53 @@ export function hasOneSlot(spec: ServiceSpec): boolean {
 }
 
 /** Returns the names of the local volumes that mean the same in every task. */
-export function plainVolumeNames({ TaskTemplate }: ServiceSpec): string[] {
-  const names = localMounts(TaskTemplate).map(({ Source: source = '' }) => source)
-  return [...new Set(names.filter((name) => !name.includes('{{')))]
+export function plainVolumeNames(spec: ServiceSpec): string[] {
+  return localVolumeNames(spec).filter((name) => !name.includes('{{'))
 }
 
-/** Returns the other services that mount the volume, whatever their replicas, oldest first. */
-export function othersMounting(store: StoreView, spec: ServiceSpec, name: string): Service[] {
-  return store
-    .find('services', 'volume', name)
-    .filter((other) => other.spec.Name !== spec.Name && plainVolumeNames(other.spec).includes(name))
-    .toSorted((a, b) => a.meta.createdVersion - b.meta.createdVersion)
+export function arePartners(store: StoreView, a: ServiceSpec, b: ServiceSpec): boolean {
+  if (knowsOnlyNames(store) || !hasOneSlot(a) || !hasOneSlot(b)) return false
+  return isPerSite(store, a) === isPerSite(store, b)
+}
+
+/** Returns the other services that mount any of the volumes. For each, the oldest comes first. */
+export function othersMounting(
+  store: StoreView,
+  spec: ServiceSpec,
+  names: readonly string[],
+): Service[] {
+  const mounting = (name: string): Service[] =>
+    store
+      .find('services', 'volume', name)
+      .filter(
+        (other) => other.spec.Name !== spec.Name && plainVolumeNames(other.spec).includes(name),
+      )
+      .toSorted((a, b) => a.meta.createdVersion - b.meta.createdVersion)
+  return [...new Set(names.flatMap(mounting))]
 }
 
 /** Returns the partners that mount any of `names`, wherever at the slot's `site` their data is. */
 export function partnersOf(
-  view: RecordView,
+  view: SiteView,
   spec: ServiceSpec,
   names: readonly string[],
   site: string | undefined,
 ): Partner[] {
-  if (!features(view.store).volumeIdentities || !hasOneSlot(spec)) return []
-  const services = new Set(names.flatMap((name) => othersMounting(view.store, spec, name)))
-  const hasSites = isPerSite(view.store, spec)
-  if (hasSites && site === undefined) return []
-  return [...services]
-    .filter((other) => hasOneSlot(other.spec) && isPerSite(view.store, other.spec) === hasSites)
+  const store = storeOf(view)
+  const hasSites = isPerSite(store, spec)
+  if (!hasOneSlot(spec) || (hasSites && site === undefined)) return []
+  return othersMounting(store, spec, names)
+    .filter((other) => arePartners(store, spec, other.spec))
     .flatMap((service) => {
       const slot = onlySlot(service, hasSites ? site : undefined)
-      if (slot === undefined) return []
-      const record = view.get('slotVolumes', slotVolumesId(service.spec.Name, slot))
-      return { service, slot, record: record?.serviceId === service.id ? record : undefined }
+      return slot === undefined ? [] : { service, slot, record: recordOf(view, service, slot) }
     })
 }
 
-/** A partner whose data is on the same node. */
-export interface Sharer extends Partner {
-  readonly record: SlotVolumes
-}
-
-/** Returns the partners that share volumes at the location, directly or through each other. */
-export function sharersOf(
-  view: RecordView,
-  spec: ServiceSpec,
-  { current: location, site }: Pick<SlotData, 'current' | 'site'>,
-): Sharer[] {
-  const sharers = new Map<string, Sharer>()
-  // Names that are added during the loop are visited too.
-  const names = new Set(location.volumes)
-  for (const name of names) {
-    for (const { service, slot, record } of partnersOf(view, spec, [name], site)) {
-      const { nodeId, volumes = [] } = record?.current ?? {}
-      if (record === undefined || nodeId !== location.nodeId || !volumes.includes(name)) continue
-      sharers.set(service.id, { service, slot, record })
-      for (const other of volumes) names.add(other)
-    }
-  }
-  return [...sharers.values()]
+/** Ignores a record that a removed service of the same name has left. */
+export function recordOf(view: SiteView, service: Service, slot: number): SlotVolumes | undefined {
+  const record = view.get('slotVolumes', slotVolumesId(service.spec.Name, slot))
+  return record?.serviceId === service.id ? record : undefined
 }
 
 /** Whether the node exists, meets the service's constraints, and is at `site` if that is given. */
@@ -106,7 +92,7 @@ export function allowsNode(
 
 /** Returns the nodes that the constraints of the service's partners exclude. */
 export function nodesWithoutPartners(
-  view: RecordView,
+  view: SiteView,
   { spec }: Service,
   names: readonly string[],
   site: string | undefined,
@@ -117,4 +103,12 @@ export function nodesWithoutPartners(
   if (constrained.length === 0) return []
   const nodeIds = nodesAt(view, site).map(({ id }) => id)
   return nodeIds.filter((id) => constrained.some(({ service }) => !allowsNode(view, service, id)))
+}
+
+/** Whether the services' volumes can be moved to a node that meets the constraints of all. */
+export function canGather(store: StoreView, specs: readonly ServiceSpec[], site?: string): boolean {
+  if (!specs.every(({ TaskTemplate }) => isCopyable(TaskTemplate))) return false
+  return nodesAt(store, site).some((node) => {
+    return isUsable(node) && specs.every((spec) => allowsNode(store, { spec }, node.id))
+  })
 }

@@ -2,32 +2,19 @@
 import { requiredVolumes } from '../../store/specs/compose-mounts.ts'
 import { includes } from '../../store/specs/volume-version.ts'
 import type { Service } from '../../store/tables/services.ts'
-import type {
-  SlotData,
-  VolumeClaim,
-  VolumeCopy,
-  VolumeLocation,
-} from '../../store/tables/slot-volumes.ts'
+import type { SlotData, VolumeClaim, VolumeCopy } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy, type StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isGone } from '../model/node-condition.ts'
 import { isGlobal } from '../model/service-mode.ts'
-import { shouldRun } from '../model/task-state.ts'
-import { claimsOf, isNewer, reportOf, reportsNamed } from './claims.ts'
-import { withFields } from './copy-records.ts'
-import { allowsNode } from './partners.ts'
 import { ownersOf, usersOf } from '../model/shared-volumes.ts'
 import { isAtSite } from '../model/site-slots.ts'
+import { shouldRun } from '../model/task-state.ts'
+import { claimsOf, isNewer, reportOf, reportsNamed } from './claims.ts'
+import { locationOn, withFields } from './copy-records.ts'
+import { allowsNode } from './partners.ts'
 import { isForeignVolume } from './site-volumes.ts'
-
-export function locationOn(
-  store: StoreView,
-  nodeId: string,
-  volumes: readonly string[],
-): VolumeLocation {
-  return { nodeId, hostname: store.get('nodes', nodeId)?.description.hostname ?? nodeId, volumes }
-}
 
 /**
  * Returns the data with the copies that nodes have reported of its volumes. Nothing says that they
@@ -75,7 +62,7 @@ export function onRejoinedNode<T extends SlotData>(store: StoreView, data: T): T
 }
 
 /** Returns the members on which the claimed volume is live, and is not another slot's. */
-export function claimants(store: StoreView, { name, version: claimed }: VolumeClaim): string[] {
+function claimants(store: StoreView, { name, version: claimed }: VolumeClaim): string[] {
   if (claimed === undefined) return []
   return reportsNamed(store, name)
     .filter(({ nodeId, version, state }) => {
@@ -87,23 +74,20 @@ export function claimants(store: StoreView, { name, version: claimed }: VolumeCl
 }
 
 /**
- * Returns the data that nodes have under the given names and that no service uses, such as the
- * volumes of a removed service or of an earlier swarm. If there are several unrelated volumes, the
- * others count as abandoned, so that the choice is reported.
+ * Returns the data that a slot takes over from the reports of `newestUnclaimed`. If there are
+ * several unrelated volumes, the others count as abandoned, so that the choice is reported.
  */
-export function findUnclaimed(
+export function dataFromReports(
   store: StoreView,
   service: Service,
-  names: { readonly all: readonly string[]; readonly exclusive: readonly string[] },
-  site: string | undefined,
+  names: readonly string[],
+  reports: readonly StoredVolume[],
 ): SlotData | undefined {
-  const reports = names.exclusive.flatMap((name) => newestUnclaimed(store, service.id, name, site))
   const eligible = reports.filter(({ nodeId }) => allowsNode(store, service, nodeId))
   const candidates = eligible.length > 0 ? eligible : reports
   const best = candidates.find((report) => !isUnchangedCopy(report)) ?? candidates[0]
   if (best === undefined) return undefined
-  // Other nodes may be about to report these too, so `scheduler/required-volumes.ts` chooses among
-  // them.
+  // Other nodes may be about to report these too, so the scheduler chooses among them.
   const required = requiredVolumes(store, service.spec.TaskTemplate)
   const originals = candidates.filter((report) => report === best || !isUnchangedCopy(report))
   if (originals.every(({ name, state }) => state === 'changed' && required.includes(name)))
@@ -119,29 +103,16 @@ export function findUnclaimed(
     const volumes = onNode.map(({ name }) => name)
     return locationOn(store, nodeId, volumes)
   })
-  const current = locationOn(store, homeId, names.all)
+  const current = locationOn(store, homeId, names)
   return withReportedCopies(store, { current, abandoned, claims })
 }
 
-/** Claims a volume that no service uses, for a slot that already has a node. */
-export function claimUnclaimed(
-  store: StoreView,
-  { serviceId, site }: Task,
-  name: string,
-  nodeId: string,
-): VolumeClaim[] {
-  const reports = newestUnclaimed(store, serviceId, name, site)
-  const best = reports.find((report) => report.nodeId === nodeId) ?? reports[0]
-  return best === undefined ? [] : [{ name, version: best.version }]
-}
-
-/** The most recently reported volume comes first. */
-function newestUnclaimed(
-  store: StoreView,
-  serviceId: string,
-  name: string,
-  site: string | undefined,
-): StoredVolume[] {
+/**
+ * Returns the volumes of that name that no service uses, such as those of a removed service or of
+ * an earlier swarm. The most recently reported comes first.
+ */
+export function newestUnclaimed(store: StoreView, task: Task, name: string): StoredVolume[] {
+  const { serviceId, site } = task
   // A global service has no records, and uses the volume of every node.
   if (store.find('services', 'volume', name).some(({ spec }) => isGlobal(spec))) return []
   const records = store.find('slotVolumes', 'name', name).filter((record) => record.serviceId)
@@ -152,10 +123,8 @@ function newestUnclaimed(
     if (site !== undefined && !isFromSite(store, report, site)) return false
     const strangers = usersOf(store, nodeId, [name]).filter((user) => user.serviceId !== serviceId)
     // Another site's record may still name a node on which a user has since replaced the volume.
-    const owners = ownersOf(store, nodeId, [name]).filter(
-      (owner) => !site || (owner.site ?? site) === site,
-    )
-    return owners.length === 0 && !strangers.some(shouldRun)
+    const isOwner = (owner: SlotData): boolean => !site || (owner.site ?? site) === site
+    return !ownersOf(store, nodeId, [name]).some(isOwner) && !strangers.some(shouldRun)
   })
   const isOutdated = ({ version }: StoredVolume): boolean =>
     reports.some((other) => other.state !== 'changed' && isNewer(other.version, version))

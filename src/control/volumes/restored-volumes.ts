@@ -7,7 +7,6 @@
 import { isDeepStrictEqual } from 'node:util'
 import { defined } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { features } from '../../store/features.ts'
 import { SITE_LABEL } from '../../store/specs/node-labels.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { includes } from '../../store/specs/volume-version.ts'
@@ -20,9 +19,10 @@ import type { StoreView } from '../../store/view.ts'
 import { isEligible } from '../model/eligible-nodes.ts'
 import { replicasOf, serviceMode } from '../model/service-mode.ts'
 import { isAtSite, nodesAt, siteOfSlot } from '../model/site-slots.ts'
+import { formatVolumes, localVolumeNames } from '../model/task-volumes.ts'
 import { reportOf, reportsNamed } from './claims.ts'
-import { localMounts, formatVolumes } from '../model/task-volumes.ts'
-import { findSlotData, volumeView } from './volume-records.ts'
+import { storable } from './older-formats.ts'
+import { findSlotData } from './volume-records.ts'
 
 /** Nodes that a user chose for the slots of a service, instead of the saved ones. */
 interface ChosenNodes {
@@ -37,7 +37,7 @@ export function saveVolumes(store: StoreView, service: Service): readonly SavedV
   const locations = new Map(records.map(({ slot, current }) => [slot, current]))
   // Swarms in older formats have no `slotVolumes` records, so fall back to the task history.
   for (const task of store.find('tasks', 'serviceId', service.id)) {
-    const current = locations.get(task.slot) ?? findSlotData(volumeView(store), task)?.current
+    const current = locations.get(task.slot) ?? findSlotData(store, task)?.current
     if (current !== undefined) locations.set(task.slot, current)
   }
   const saved = [...locations].map(([slot, { nodeId, hostname, volumes }]) => {
@@ -120,24 +120,19 @@ export function resumeService(store: StoreView, service: Service, chosen: Chosen
     const id = slotVolumesId(service.spec.Name, slot)
     const current = { nodeId: node.id, hostname: node.description.hostname, volumes }
     const claims = volumes.map((name) => ({ name, choice: 'existing' as const }))
-    const chosenData = choice && features(store).volumeIdentities && { claims }
-    const object = { id, serviceId: service.id, slot, current, abandoned: [], ...chosenData }
+    const record = { id, serviceId: service.id, slot, current, abandoned: [] }
+    const object = storable(store, choice ? { ...record, claims } : record)
     const stored = store.get('slotVolumes', id)
     if (stored === undefined) return [{ type: 'create', table: 'slotVolumes', object }]
     if (stored.serviceId === service.id && stored.current.nodeId === node.id) return []
     return [{ type: 'update', table: 'slotVolumes', object, version: stored.meta.version }]
   })
-  const endHold: Action = {
-    type: 'update',
-    table: 'services',
-    object: resumed,
-    version: meta.version,
-  }
-  return [...records, endHold].slice(0, TRANSACTION_ACTIONS_MAX)
+  records.push({ type: 'update', table: 'services', object: resumed, version: meta.version })
+  return records.slice(0, TRANSACTION_ACTIONS_MAX)
 }
 
 /**
- * Returns the nodes with the saved hostname, unless the volumes have moved on since the backup.
+ * Returns the nodes with the saved hostname, unless the volumes have left them since the backup.
  * @throws FAILED_PRECONDITION if that node has only a copy, and no member has the original
  */
 function withLatestData(
@@ -218,8 +213,4 @@ function pickHome(
 
 function constraintsOf({ TaskTemplate }: ServiceSpec): readonly string[] {
   return (TaskTemplate.Placement?.Constraints ?? []).toSorted()
-}
-
-function localVolumeNames(spec: ServiceSpec): readonly string[] {
-  return [...new Set(localMounts(spec.TaskTemplate).map(({ Source: source = '' }) => source))]
 }

@@ -12,11 +12,11 @@
 import type { Node } from '../../store/tables/nodes.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import { isLost, mayReturn } from '../model/node-condition.ts'
-import { maySurviveOutage } from '../state/slots.ts'
-import type { Plan } from '../plan/plan.ts'
 import { isUnassigned } from '../model/task-state.ts'
+import type { Plan } from '../plan/plan.ts'
+import { maySurviveOutage } from '../state/slots.ts'
 import { startsAfresh } from './claims.ts'
-import { findSlotData, hasLocalData } from './volume-records.ts'
+import { findSlotData, liveTasks } from './volume-records.ts'
 
 const MINUTE_MS = 60_000
 
@@ -24,8 +24,8 @@ const MINUTE_MS = 60_000
 export const RETURN_GRACE_MS = 5 * MINUTE_MS
 
 /**
- * Moving a task with local volumes loses writes, so this also covers a disk check or a machine that
- * is switched on by hand. It is finite because an unattended site must recover from a dead machine.
+ * A failover with local volumes loses writes, so this also covers a disk check or a machine that is
+ * switched on by hand. It is finite because an unattended site must recover from a dead machine.
  */
 export const DATA_GRACE_MS = 60 * MINUTE_MS
 
@@ -36,7 +36,7 @@ interface Absence {
 
 /** Returns the down node that has the pending task's data, or may still run its predecessor. */
 export function findAbsence(plan: Plan, task: Task): Absence | undefined {
-  const data = hasLocalData(plan, task) ? findSlotData(plan, task) : undefined
+  const data = findSlotData(plan, task)
   if (data !== undefined && startsAfresh(data)) return undefined
   const origin = data?.current ?? siblings(plan, task).find((old) => maySurviveOutage(plan, old))
   const node = origin && plan.get('nodes', origin.nodeId)
@@ -74,6 +74,6 @@ export function isUnneededSuccessor(plan: Plan, task: Task): boolean {
   })
 }
 
-function siblings(plan: Plan, { serviceId, slot, predecessor }: Task): readonly Task[] {
-  return predecessor === undefined ? [] : (plan.slots.get(serviceId, slot)?.live ?? [])
+function siblings(plan: Plan, task: Task): readonly Task[] {
+  return task.predecessor === undefined ? [] : liveTasks(plan, task)
 }

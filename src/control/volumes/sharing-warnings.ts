@@ -1,19 +1,25 @@
 /** Warns about services that mount the same named volume and may not see the same files. */
-import { features, requiredRelease } from '../../store/features.ts'
 import { MOVE_SETTING, PIN_SETTING, dataPolicy } from '../../store/specs/data-policy.ts'
+import { PER_SITE_LABEL, isPerSite } from '../../store/specs/site-replicas.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isGlobal } from '../model/service-mode.ts'
-import { withoutStandbys } from '../model/task-state.ts'
 import { overlaps } from '../model/shared-volumes.ts'
-import { allowsNode, hasOneSlot, othersMounting, plainVolumeNames } from './partners.ts'
+import { withoutStandbys } from '../model/task-state.ts'
 import { formatVolumes } from '../model/task-volumes.ts'
-import { canGather } from './volume-policy.ts'
-import { PER_SITE_LABEL, isPerSite } from '../../store/specs/site-replicas.ts'
+import { PARTNERS_RELEASE } from './older-formats.ts'
+import {
+  allowsNode,
+  arePartners,
+  canGather,
+  hasOneSlot,
+  othersMounting,
+  plainVolumeNames,
+} from './partners.ts'
 
 /** Two services, and the names that both mount. */
-interface Pair {
+interface Sharing {
   readonly spec: ServiceSpec
   readonly other: ServiceSpec
   readonly names: readonly string[]
@@ -21,26 +27,23 @@ interface Pair {
 
 export function sharingWarnings(store: StoreView, spec: ServiceSpec): string[] {
   const names = plainVolumeNames(spec)
-  const others = new Set(names.flatMap((name) => othersMounting(store, spec, name)))
-  return [...others].flatMap(({ spec: other }) => {
-    const pair = { spec, other, names: plainVolumeNames(other).filter((n) => names.includes(n)) }
+  return othersMounting(store, spec, names).flatMap(({ spec: other }) => {
+    const both = { spec, other, names: plainVolumeNames(other).filter((n) => names.includes(n)) }
     const withSites = [spec, other].filter((each) => isPerSite(store, each))
-    const areSingle = features(store).volumeIdentities && hasOneSlot(spec) && hasOneSlot(other)
-    const arePartners = areSingle && withSites.length !== 1
-    let cause = arePartners ? constraintCause(store, pair) : placementCause(store, pair)
+    const isKept = arePartners(store, spec, other)
+    let cause = isKept ? constraintCause(store, both) : placementCause(store, both)
     if (cause !== undefined && withSites.length === 1)
       cause = `only ${withSites[0]?.Name} has the label ${PER_SITE_LABEL}`
     const split =
-      `services ${spec.Name} and ${other.Name} both mount ${formatVolumes(pair.names)}, but may ` +
+      `services ${spec.Name} and ${other.Name} both mount ${formatVolumes(both.names)}, but may ` +
       `see different files, because each node has its own and ${cause}`
-    return [cause && split, arePartners ? pinWarning(pair) : followWarning(pair)].flatMap(
-      (w) => w ?? [],
-    )
+    const labels = isKept ? pinWarning(both) : followWarning(both)
+    return [cause ? split : [], labels ?? []].flat()
   })
 }
 
 /** Says why the scheduler does not keep services together that are not partners. */
-function placementCause(store: StoreView, { spec, other }: Pair): string | undefined {
+function placementCause(store: StoreView, { spec, other }: Sharing): string | undefined {
   const nodesOf = (each: ServiceSpec): string[] =>
     store.list('nodes').flatMap(({ id }) => (allowsNode(store, { spec: each }, id) ? id : []))
   const [own, others] = [nodesOf(spec), nodesOf(other)]
@@ -49,11 +52,10 @@ function placementCause(store: StoreView, { spec, other }: Pair): string | undef
   if (isGlobal(spec) && isGlobal(other)) return undefined
   const several = [spec, other].find((each) => !hasOneSlot(each))
   if (several !== undefined) return `${several.Name} can have several tasks`
-  const release = requiredRelease('volumeIdentities')
-  return `they are kept together only once all nodes have Skein ${release} or later`
+  return `they are kept together only once all nodes have Skein ${PARTNERS_RELEASE} or later`
 }
 
-function constraintCause(store: StoreView, { spec, other, names }: Pair): string | undefined {
+function constraintCause(store: StoreView, { spec, other, names }: Sharing): string | undefined {
   const [ownHome, otherHome] = [spec, other].map(({ Name: name }) => {
     const record = store.get('slotVolumes', slotVolumesId(name, 1))
     return record?.serviceId && overlaps(record.current.volumes, names) ? record : undefined
@@ -72,7 +74,7 @@ function constraintCause(store: StoreView, { spec, other, names }: Pair): string
 
 function exclusionCause(
   store: StoreView,
-  { spec, other }: Pair,
+  { spec, other }: Sharing,
   homeId: string | undefined,
 ): string | undefined {
   const isNew = !store.get('slotVolumes', slotVolumesId(spec.Name, 1))?.serviceId
@@ -86,7 +88,7 @@ function exclusionCause(
   return `the constraints of ${spec.Name} exclude node ${hostname}, where ${other.Name} is`
 }
 
-function pinWarning({ spec, other, names }: Pair): string | undefined {
+function pinWarning({ spec, other, names }: Sharing): string | undefined {
   const pinned = [spec, other].find((each) => dataPolicy(each).onDrain === 'wait')
   const moving = [spec, other].find((each) => dataPolicy(each).onDrain === 'move')
   if (pinned === undefined || moving === undefined) return undefined
@@ -97,7 +99,7 @@ function pinWarning({ spec, other, names }: Pair): string | undefined {
 }
 
 /** A service that is not a partner does not follow a volume that another service takes along. */
-function followWarning({ spec, other, names }: Pair): string | undefined {
+function followWarning({ spec, other, names }: Sharing): string | undefined {
   const isMoving = dataPolicy(spec).onDrain === 'move'
   if ((dataPolicy(other).onDrain === 'move') === isMoving) return undefined
   const [moving, staying] = isMoving ? [spec.Name, other.Name] : [other.Name, spec.Name]

@@ -27,7 +27,7 @@ function volumeIdsOf(data: SlotData): string[] {
  * Returns the site of the record's data, '' if its slot could not be bound to one, or undefined if
  * its service is not divided by site.
  */
-export function siteOfRecord(store: StoreView, record: SlotVolumes): string | undefined {
+function siteOfRecord(store: StoreView, record: SlotVolumes): string | undefined {
   const service = store.get('services', record.serviceId)
   if (service === undefined) return record.site
   return isPerSite(store, service.spec)

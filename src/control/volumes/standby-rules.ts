@@ -1,23 +1,29 @@
 /** Decides whether a service may have standbys. Specs must have their volume options decrypted. */
 import { posix } from 'node:path'
+import { byName, nameList } from '../../base/wording.ts'
 import { features } from '../../store/features.ts'
-import { PER_NODE } from '../../store/specs/local-volume.ts'
 import { AUTOSCALE_LABEL } from '../../store/specs/autoscale-policy.ts'
 import { isSystemPath } from '../../store/specs/compose-mounts.ts'
+import { PIN_SETTING, dataPolicy } from '../../store/specs/data-policy.ts'
+import { PER_NODE } from '../../store/specs/local-volume.ts'
 import { SITE_LABEL, siteOf } from '../../store/specs/node-labels.ts'
 import { PARTITION_LABEL, partitionContract } from '../../store/specs/partition-contract.ts'
-import { PIN_SETTING, dataPolicy } from '../../store/specs/data-policy.ts'
 import { VOLUMES_LABEL } from '../../store/specs/service-labels.ts'
+import { isPerSite } from '../../store/specs/site-replicas.ts'
 import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import { STANDBY_LABEL, standbyDelayMs, wantsStandby } from '../../store/specs/standby.ts'
 import { FAILOVER_DELAY_LABEL } from '../../store/specs/volume-failover.ts'
 import { TEMPLATED_VOLUME } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isJob, replicasOf, serviceMode } from '../model/service-mode.ts'
+import {
+  driverOptions,
+  hasOptions,
+  localMounts,
+  persistentMounts,
+  volumeNames,
+} from '../model/task-volumes.ts'
 import { allowsNode, hasOneSlot } from './partners.ts'
-import { driverOptions, localMounts, persistentMounts, volumeNames } from '../model/task-volumes.ts'
-import { isPerSite } from '../../store/specs/site-replicas.ts'
-import { byName, nameList } from '../../base/wording.ts'
 
 /** The most sites that a warning names. */
 const SITE_NAMES_MAX = 10
@@ -76,7 +82,7 @@ function volumeConflict(spec: ServiceSpec, mount: MountSpec): string | undefined
   const subject = `with volume ${name}, because`
   if (PER_NODE.test(name))
     return `${subject} its name is different on each node; use a name without .Node`
-  if (Object.keys(driverOptions(mount)).length > 0)
+  if (hasOptions(mount))
     return `${subject} its options tie it to a disk or directory of one node; use a volume without options`
   const hasSeveral = !hasOneSlot(spec) || spec.Labels?.[AUTOSCALE_LABEL] !== undefined
   if (!hasSeveral || PER_SLOT.test(name)) return undefined
@@ -110,9 +116,8 @@ function uncopiedVolume(
   store: StoreView,
 ): string | undefined {
   const { SealedOptions, Mounts = [] } = job.TaskTemplate.ContainerSpec
-  const hasOptions = Mounts.some((mount) => Object.keys(driverOptions(mount)).length > 0)
   // The planner reads other services without their options, so a network share would look local.
-  if (SealedOptions !== undefined && !hasOptions) return undefined
+  if (SealedOptions !== undefined && !Mounts.some(hasOptions)) return undefined
   const [name] = expandedNames(store, job).difference(expandedNames(store, owner))
   if (name === undefined) return undefined
   return `the job's volume ${name} would not be copied to the standby; first mount it in ${owner.Name} too`

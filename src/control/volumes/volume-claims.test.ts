@@ -13,13 +13,13 @@ import { MISSING_DATA_GRACE_MS } from '../slot/data-facts.ts'
 import { shouldRun } from '../model/task-state.ts'
 import { volume, withMounts, withTemplate } from '../testing/specs.ts'
 import { Fixture, HOURLY, MOVE, PIN, database } from '../testing/volume-fixture.ts'
-import { divergedTrouble, missingTrouble, splitTrouble } from './data-conflicts.ts'
+import { findNotice } from '../testing/notices.ts'
 import { globalLosses, globalWaits } from './global-volumes.ts'
 import { resumeService } from './restored-volumes.ts'
 import { sharingWarnings } from './sharing-warnings.ts'
-import { acceptMoves, chooseVolumes, distrustVolumes } from './volume-choices.ts'
-import { moveNotice } from './volume-notices.ts'
-import { idleNotice } from './volume-status.ts'
+import { acceptNotices, chooseVolumes, distrustVolumes } from './volume-choices.ts'
+import { startNotice } from './volume-notices.ts'
+import type { VolumeNotice } from './volume-notices.ts'
 
 const JOB: ServiceSpec = { ...database({}, { name: 'dump' }), Mode: { ReplicatedJob: {} } }
 
@@ -27,9 +27,9 @@ function on(spec: ServiceSpec, constraint: string): ServiceSpec {
   return withTemplate(spec, { Placement: { Constraints: [constraint] } })
 }
 
-function trouble(f: Fixture, check: typeof missingTrouble, id = f.id) {
+function trouble(f: Fixture, kind: VolumeNotice['kind'], id = f.id) {
   const [record] = f.swarm.store.find('slotVolumes', 'serviceId', id)
-  return record && check(f.swarm.store, f.swarm.service(id), record)
+  return record && findNotice(f.swarm.store, record, kind)
 }
 
 /** Returns why the service's task is not running. */
@@ -91,11 +91,11 @@ test('a pinned task waits after its disk was replaced, until the operator choose
   await f.wait(3_600_000)
   t.deepEqual([f.nodes, f.copies], [[], [copyId]])
   t.is(reason(f), 'waiting for its data: node host-n1 does not have volume db')
-  const { reason: text = '', advice = '' } = trouble(f, missingTrouble) ?? {}
+  const { reason: text = '', advice = '' } = trouble(f, 'volume-missing') ?? {}
   t.regex(text, new RegExp(`; node host-${copyId} has a copy from 2026`))
   t.regex(advice, new RegExp(`accept-volumes --node host-${copyId} db; .* --start-empty db$`))
   await choose(f, copyId)
-  t.deepEqual([f.nodes, f.notice, trouble(f, missingTrouble)], [[copyId], undefined, undefined])
+  t.deepEqual([f.nodes, f.notice, trouble(f, 'volume-missing')], [[copyId], undefined, undefined])
   t.true(f.disks.volumes.get(`${copyId}/db`)?.writes.has(f.firstId))
 })
 
@@ -127,7 +127,7 @@ test('without a label or a copy, a task starts on the new disk and the loss is r
   const f = await Fixture.start([database({})])
   await replaceDisk(f, 'n1')
   t.is(f.notice, 'started on empty or older data after the loss of volume db')
-  f.swarm.write(acceptMoves(f.swarm.store, f.id))
+  f.swarm.write(acceptNotices(f.swarm.store, f.id))
   await f.wait(0)
   t.is(f.notice, undefined)
 })
@@ -181,7 +181,7 @@ test('a recreated service waits for a removed node, or fails over to the copy th
   await recreate(f, database(PIN), async () => {
     f.swarm.write([{ type: 'remove', table: 'nodes', id: 'n1' }])
   })
-  t.regex(trouble(f, missingTrouble)?.reason ?? '', /which has volume db, has left the swarm; /)
+  t.regex(trouble(f, 'volume-missing')?.reason ?? '', /which has volume db, has left the swarm; /)
   await recreate(f, database({ ...MOVE, ...HOURLY }))
   t.deepEqual(f.nodes, [copyId])
   t.regex(f.notice ?? '', /^started on a copy from /)
@@ -224,7 +224,7 @@ test('the operator decides if the node was revoked', async (t) => {
   f.swarm.write(distrustVolumes(f.swarm.store, 'n1'))
   await rejoin(f)
   t.deepEqual(f.nodes, [])
-  t.regex(trouble(f, missingTrouble)?.reason ?? '', /was revoked; node host-n7 has a version of/)
+  t.regex(trouble(f, 'volume-missing')?.reason ?? '', /was revoked; node host-n7 has a version of/)
   await choose(f, 'n7')
   t.deepEqual([f.nodes, f.hasEveryWrite], [['n7'], true])
 })
@@ -239,7 +239,7 @@ test('the operator decides if two members have the volume', async (t) => {
   f.swarm.write([{ type: 'remove', table: 'nodes', id: 'n1' }])
   await f.wait(0)
   t.deepEqual(f.nodes, [])
-  t.regex(trouble(f, missingTrouble)?.reason ?? '', /host-n[27] has a .*; node host-n[27] has a /)
+  t.regex(trouble(f, 'volume-missing')?.reason ?? '', /host-n[27] has a .*; node host-n[27] has a /)
 })
 
 test('a record from before a move, as after a forced new cluster, does not start on the leftover', async (t) => {
@@ -271,9 +271,9 @@ test('writes that a forgotten failover has made on another node are reported', a
   const { version } = f.record.meta
   f.swarm.write([{ type: 'update', table: 'slotVolumes', object: stale, version }])
   const expected = `volume db on node host-n1 lacks writes that were made on node host-${nodeId}`
-  t.is(trouble(f, divergedTrouble)?.reason, expected)
-  f.swarm.write(acceptMoves(f.swarm.store, f.id))
-  t.is(trouble(f, divergedTrouble), undefined)
+  t.is(trouble(f, 'volume-diverged')?.reason, expected)
+  f.swarm.write(acceptNotices(f.swarm.store, f.id))
+  t.is(trouble(f, 'volume-diverged'), undefined)
 })
 
 test('a restored service resumes where its volume has moved to, and never on the leftover', async (t) => {
@@ -351,7 +351,7 @@ test('partners move together if one has the label, also an idle job', async (t) 
   await f.wait(1_000)
   await rerun(f, jobId)
   t.deepEqual([f.nodes.length, new Set(f.nodes).size, f.hasEveryWrite], [3, 1, true])
-  t.deepEqual([f.notice, trouble(f, idleNotice, jobId)], [undefined, undefined])
+  t.deepEqual([f.notice, trouble(f, 'volume-moved', jobId)], [undefined, undefined])
 })
 
 for (const [title, labels] of Object.entries({ 'a copy': HOURLY, 'an empty volume': {} })) {
@@ -366,10 +366,10 @@ for (const [title, labels] of Object.entries({ 'a copy': HOURLY, 'an empty volum
     const notices = () =>
       f.ids.map(
         (id) =>
-          moveNotice(f.swarm.store, defined(f.swarm.running(id)[0], id))?.message.split(';')[0],
+          startNotice(f.swarm.store, defined(f.swarm.running(id)[0], id))?.message.split(';')[0],
       )
     t.deepEqual(new Set(notices()), new Set([defined(f.notice, 'a notice').split(';')[0]]))
-    f.swarm.write(acceptMoves(f.swarm.store, f.id))
+    f.swarm.write(acceptNotices(f.swarm.store, f.id))
     t.deepEqual(new Set(notices()), new Set([undefined]))
   })
 }
@@ -391,9 +391,9 @@ test('constraints and replicas that keep services apart cause a warning and a pr
   t.regex(warnings(apart), /no node meets the constraints of both$/)
   const appId = f.swarm.createService(apart)
   await f.wait(0)
-  t.regex(trouble(f, splitTrouble, appId)?.reason ?? '', /service db has other files .* host-n1$/)
-  f.swarm.write(acceptMoves(f.swarm.store, appId))
-  t.deepEqual([trouble(f, splitTrouble, appId), warnings(apart)], [undefined, ''])
+  t.regex(trouble(f, 'volume-split', appId)?.reason ?? '', /service db has other files .* host-n1$/)
+  f.swarm.write(acceptNotices(f.swarm.store, appId))
+  t.deepEqual([trouble(f, 'volume-split', appId), warnings(apart)], [undefined, ''])
 })
 
 test('services that were split before the upgrade stay where they are, and are reported', async (t) => {
@@ -408,7 +408,7 @@ test('services that were split before the upgrade stay where they are, and are r
   for (const id of f.ids) f.swarm.endTask(defined(f.swarm.running(id)[0], 'a task'), 'failed')
   await f.wait(0)
   t.deepEqual([f.nodes, f.notice], [nodes, undefined])
-  t.truthy(trouble(f, splitTrouble, appId))
+  t.truthy(trouble(f, 'volume-split', appId))
 })
 
 test('before the switch to identities, a drain and a failover work as they did', async (t) => {
@@ -542,7 +542,7 @@ test('a global task waits for its data if it is pinned, and otherwise the loss i
   t.regex(globalLosses(store, cache)[0]?.reason ?? '', /loss of volume cache on node host-n1$/)
   await t.throwsAsync(choose(f, 'n2'), { message: /no task on that node is waiting/ })
   await choose(f)
-  f.swarm.write(acceptMoves(store, cache.id))
+  f.swarm.write(acceptNotices(store, cache.id))
   t.deepEqual([f.nodes.length, globalLosses(store, db), globalLosses(store, cache)], [6, [], []])
 })
 
@@ -576,7 +576,7 @@ test('a job has a notice between its runs', async (t) => {
   const f = await Fixture.start([JOB])
   await f.lose('n1')
   await finishJob(f, f.id)
-  t.regex(trouble(f, idleNotice)?.reason ?? '', /the old data is on node host-n1/)
+  t.regex(trouble(f, 'volume-moved')?.reason ?? '', /the old data is on node host-n1/)
 })
 
 test('the label of a restored partner applies before that partner is resumed', async (t) => {
@@ -641,5 +641,8 @@ test('a node that was never given the data cannot attract it by reporting a newe
   f.scale(1)
   await f.wait(0)
   t.deepEqual([f.nodes, f.hasEveryWrite], [['n1'], true])
-  t.regex(trouble(f, divergedTrouble)?.reason ?? '', /lacks writes that were made on node host-n2/)
+  t.regex(
+    trouble(f, 'volume-diverged')?.reason ?? '',
+    /lacks writes that were made on node host-n2/,
+  )
 })

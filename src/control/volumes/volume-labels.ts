@@ -1,17 +1,16 @@
 /** Checks a service's `skein.volumes` labels against the rest of its spec and against the swarm. */
-import { PER_NODE } from '../../store/specs/local-volume.ts'
 import { features, requiredRelease } from '../../store/features.ts'
 import { isRequiredVolume } from '../../store/specs/compose-mounts.ts'
 import { MOVE_SETTING, PIN_SETTING, dataPolicy } from '../../store/specs/data-policy.ts'
+import { PER_NODE } from '../../store/specs/local-volume.ts'
 import { VOLUMES_LABEL, VOLUME_COPY_LABEL } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { COPY_AGE_LABEL, FAILOVER_DELAY_LABEL } from '../../store/specs/volume-failover.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isGlobal, replicasOf, serviceMode } from '../model/service-mode.ts'
+import { formatVolumes, hasOptions, localMounts, localVolumeNames } from '../model/task-volumes.ts'
 import { partnersOf } from './partners.ts'
 import { sharingWarnings } from './sharing-warnings.ts'
-import { driverOptions, formatVolumes, localMounts } from '../model/task-volumes.ts'
-import { volumeView } from './volume-records.ts'
 
 /** Returns the labels that make the swarm copy the service's volumes. */
 function copyingLabels(spec: ServiceSpec): string[] {
@@ -31,10 +30,6 @@ function activeLabels(spec: ServiceSpec): string[] {
   return [...pin, ...copyingLabels(spec), ...limitLabels(spec)]
 }
 
-function localNames({ TaskTemplate }: ServiceSpec): string[] {
-  return [...new Set(localMounts(TaskTemplate).map(({ Source: source = '' }) => source))]
-}
-
 /** Returns why the service's volumes cannot be copied, if its labels ask for that. */
 export function volumeLabelProblem(spec: ServiceSpec): string | undefined {
   const [label] = copyingLabels(spec)
@@ -46,7 +41,7 @@ export function volumeLabelProblem(spec: ServiceSpec): string | undefined {
     const subject = `label ${label} cannot be used with volume ${mount.Source}`
     if (PER_NODE.test(mount.Source ?? ''))
       return `${subject}, because its name is different on each node`
-    if (Object.keys(driverOptions(mount)).length > 0)
+    if (hasOptions(mount))
       return `${subject}, because its options tie it to a disk or directory of one node`
   }
   return undefined
@@ -54,27 +49,19 @@ export function volumeLabelProblem(spec: ServiceSpec): string | undefined {
 
 /** Warns about labels that have no effect, or not the one that the user may expect. */
 export function volumeLabelWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
-  const names = localNames(spec)
-  if (names.length === 0) {
-    return activeLabels(spec).map((label) => {
-      return `label ${label} has no effect, because the service has no named local volume`
-    })
-  }
-  const isAlone = copyingLabels(spec).length > 0 && store.list('nodes').length < 2
+  if (localVolumeNames(spec).length === 0)
+    return unused(activeLabels(spec), ', because the service has no named local volume')
+  const [isAlone, isPinned] = [store.list('nodes').length < 2, dataPolicy(spec).onLoss === 'wait']
   return [
-    ...(isAlone ? copyingLabels(spec) : []).map((label) => {
-      return `label ${label} has no effect until the swarm has a second node`
-    }),
-    ...unusedLimitWarnings(spec),
+    ...unused(isAlone ? copyingLabels(spec) : [], ' until the swarm has a second node'),
+    ...unused(isPinned ? limitLabels(spec) : [], ', because a pinned service never fails over'),
     ...externalVolumeWarnings(store, spec),
     ...sharingWarnings(store, spec),
   ]
 }
 
-function unusedLimitWarnings(spec: ServiceSpec): string[] {
-  return (dataPolicy(spec).onLoss === 'wait' ? limitLabels(spec) : []).map(
-    (label) => `label ${label} has no effect, because a pinned service never fails over`,
-  )
+function unused(labels: readonly string[], cause: string): string[] {
+  return labels.map((label) => `label ${label} has no effect${cause}`)
 }
 
 function externalVolumeWarnings(store: StoreView, spec: ServiceSpec): string[] {
@@ -90,11 +77,11 @@ function externalVolumeWarnings(store: StoreView, spec: ServiceSpec): string[] {
 
 /** Suggests pinning a new single-replica service that has local data. */
 export function pinAdvice(store: StoreView, spec: ServiceSpec): readonly string[] {
-  const names = localNames(spec)
+  const names = localVolumeNames(spec)
   const isSingle = serviceMode(spec) === 'replicated' && replicasOf(spec) === 1
   if (names.length === 0 || !isSingle) return []
   if (store.list('nodes').length < 2 || store.cluster()?.spec.WaitForVolumes === true) return []
-  const partners = partnersOf(volumeView(store), spec, names, undefined)
+  const partners = partnersOf(store, spec, names, undefined)
   const specs = [spec, ...partners.map(({ service }) => service.spec)]
   if (specs.some((each) => activeLabels(each).length > 0 || dataPolicy(each).hasStandby)) return []
   return [

@@ -11,7 +11,7 @@ import { Fixture, HOURLY, MOVE, database } from '../testing/volume-fixture.ts'
 import { recordCopy } from './copy-records.ts'
 import { VERIFY_INTERVAL_MS } from '../transfers/volume-loop.ts'
 import { volumeLabelProblem, volumeLabelWarnings } from './volume-labels.ts'
-import { acceptMoves } from './volume-choices.ts'
+import { acceptNotices } from './volume-choices.ts'
 
 test('a drain copies while the task runs, and starts the next task on the final copy', async (t) => {
   const f = await Fixture.start([database(MOVE)])
@@ -333,7 +333,7 @@ test('a lost node is replaced by the one with the newest copy, and its volume is
   await f.reconnect('n1')
   t.regex(f.notice ?? '', /old; earlier data was set aside on node host-n1 \(volume db-kept-\d+\)$/)
   t.deepEqual([f.copies, f.trouble, f.disks.lostWriters()], [['n1'], undefined, []])
-  f.swarm.write(acceptMoves(f.swarm.store, f.id))
+  f.swarm.write(acceptNotices(f.swarm.store, f.id))
   t.is(f.notice, undefined)
 })
 

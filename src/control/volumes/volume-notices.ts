@@ -1,19 +1,147 @@
 /**
- * Notices about services with node-local data. When a slot moves to another node and
- * leaves its data behind, a notice is shown until the user accepts the move.
+ * The one list of notices about a service's local data, which `status` and `explain` both print. A
+ * notice about a slot that has started without its latest data stays until a user accepts it.
  */
 import { shellWord } from '../../base/wording.ts'
+import { MOVE_SETTING, dataPolicy } from '../../store/specs/data-policy.ts'
+import { VOLUMES_LABEL, VOLUME_COPY_LABEL } from '../../store/specs/service-labels.ts'
+import { findPair } from '../../store/specs/standby.ts'
+import type { Service } from '../../store/tables/services.ts'
 import type { AbandonedLocation, SlotData } from '../../store/tables/slot-volumes.ts'
-import { compareTaskStates, isTerminal, type Task } from '../../store/tables/tasks.ts'
+import { compareTaskStates, isTerminal, lacksData, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isGone } from '../model/node-condition.ts'
-import { ageText, timeText } from './move-text.ts'
-import { hasStarted, formatVolumes } from '../model/task-volumes.ts'
-import { findSlotData, volumeView } from './volume-records.ts'
-import { findPair } from '../../store/specs/standby.ts'
+import { isGlobal, isJob, replicasOf } from '../model/service-mode.ts'
+import { shouldRun } from '../model/task-state.ts'
+import { formatVolumes, hasStarted, persistentMounts } from '../model/task-volumes.ts'
+import {
+  awayTrouble,
+  divergedTrouble,
+  missingTrouble,
+  offSiteTrouble,
+  splitTrouble,
+  type VolumeTrouble,
+} from './data-conflicts.ts'
+import { globalLosses, globalWaits } from './global-volumes.ts'
+import { ageText, copyText, hostnameOf, moveText, timeText } from './move-text.ts'
+import { dataOfService, type SlotDataView } from './slot-data.ts'
+import { findSlotData } from './volume-records.ts'
+
+/** `explain` shows the notices that say why a task waits or lacks a copy. */
+const CHECKS = [
+  { kind: 'volume-missing', state: 'waiting', for: 'both', find: missingTrouble },
+  { kind: 'volume-missing', state: 'waiting', for: 'explain', find: awayTrouble },
+  { kind: 'volume-moved', state: 'idle', for: 'status', find: idleTrouble },
+  { kind: 'volume-diverged', state: 'at risk', for: 'status', find: divergedTrouble },
+  { kind: 'volume-split', state: 'at risk', for: 'status', find: splitTrouble },
+  { kind: 'volume-off-site', state: 'at risk', for: 'status', find: offSiteTrouble },
+  { kind: 'volume-move-stuck', state: 'moving', for: 'both', find: moveTrouble },
+  { kind: 'volume-copy-failing', state: 'at risk', for: 'both', find: copyTrouble },
+] as const
+
+export interface VolumeNotice extends VolumeTrouble {
+  readonly kind: (typeof CHECKS)[number]['kind']
+  readonly state: (typeof CHECKS)[number]['state']
+  /** 0 for a global service. */
+  readonly slot: number
+}
+
+/** Returns the notices in the order of their kinds, and then of their slots. */
+export function volumeNotices(
+  store: StoreView,
+  service: Service,
+  audience: 'status' | 'explain',
+): VolumeNotice[] {
+  if (isGlobal(service.spec)) {
+    if (audience === 'explain' || persistentMounts(service.spec.TaskTemplate).length === 0)
+      return []
+    const [waits, losses] = [globalWaits(store, service), globalLosses(store, service)]
+    return [
+      ...waits.map((t) => ({ ...t, kind: 'volume-missing', state: 'waiting', slot: 0 }) as const),
+      ...losses.map((t) => ({ ...t, kind: 'volume-moved', state: 'at risk', slot: 0 }) as const),
+    ]
+  }
+  const slots = dataOfService(store, service)
+  const checks = CHECKS.filter((check) => check.for === 'both' || check.for === audience)
+  return checks.flatMap(({ kind, state, find }) => {
+    return slots.flatMap((data) => {
+      const trouble = find(data)
+      return trouble ? { ...trouble, kind, state, slot: data.slot } : []
+    })
+  })
+}
+
+function moveTrouble(data: SlotDataView): VolumeTrouble | undefined {
+  const { move, current, node } = data
+  if (move?.error === undefined || move.phase === 'checking') return undefined
+  const { spec } = data.service
+  const cancel =
+    node?.spec.Availability === 'drain'
+      ? `skein node update --availability active ${current.hostname}`
+      : `skein service rollback ${spec.Name}`
+  const fix = occupiedAdvice(data, move.toNodeId) ?? 'the move continues once the cause is fixed'
+  const giveUp =
+    `; to give up ${MOVE_SETTING} and the newest data: ` +
+    `skein service update --label-rm ${VOLUMES_LABEL} ${spec.Name}`
+  // Without the label, the volumes may move for the sake of a partner, which has its own problem.
+  const hasLabel = dataPolicy(spec).waitsBecause === MOVE_SETTING
+  const advice = hasLabel ? `${fix}; to cancel it: ${cancel}${giveUp}` : fix
+  return { reason: moveText(data.store, data.record), advice, dependsOn: transferNodeIds(data) }
+}
+
+function copyTrouble(data: SlotDataView): VolumeTrouble | undefined {
+  const [{ store, record, current }, { spec }] = [data, data.service]
+  const { copyError, occupiedNodeIds = [] } = record
+  if (copyError === undefined || dataPolicy(spec).copySchedule === undefined) return undefined
+  if (data.isCopiedOnlyByPair || data.tasks.length === 0) return undefined
+  // If the volume is missing, that is reported as the problem.
+  if (data.tasks.some((task) => shouldRun(task) && lacksData(task))) return undefined
+  const [newest] = data.copies
+  const fallback = newest
+    ? `the newest is ${copyText(store, record, newest.nodeId)}`
+    : 'there is no copy'
+  const subject = `${formatVolumes(current.volumes)} from ${current.hostname}`
+  const fix = occupiedAdvice(data, occupiedNodeIds.at(-1)) ?? 'the copy is retried automatically'
+  const stop = `skein service update --label-rm ${VOLUME_COPY_LABEL} ${spec.Name}`
+  const reason = `cannot copy ${subject}: ${copyError}; ${fallback}`
+  return { reason, advice: `${fix}; to stop copying: ${stop}`, dependsOn: transferNodeIds(data) }
+}
+
+/** A transfer needs its source, and then its destination or any node that could become it. */
+function transferNodeIds(data: SlotDataView): string[] {
+  const { store, current, move, node } = data
+  if (node?.status.state === 'down') return [node.id]
+  if (move?.toNodeId) return [move.toNodeId]
+  return store
+    .list('nodes')
+    .flatMap(({ id }) => (id !== current.nodeId && data.canRunOn(id) ? id : []))
+}
+
+function occupiedAdvice({ store, record }: SlotDataView, nodeId = ''): string | undefined {
+  const { current, occupiedNodeIds = [], copies = [] } = record
+  if (!occupiedNodeIds.includes(nodeId)) return undefined
+  const command = `skein volume rm ${current.volumes.join(' ')}`
+  return copies.some((copy) => copy.nodeId === nodeId)
+    ? `compare the copy with the data on ${current.hostname}, which may have been lost, ` +
+        'before you remove either'
+    : `if ${hostnameOf(store, nodeId)} does not need its data, run there: ${command}`
+}
+
+/** A job has no task to carry its notice between two runs, unless a partner's task does. */
+function idleTrouble(data: SlotDataView): VolumeTrouble | undefined {
+  const { store, service } = data
+  const noticeOf = ({ record, current }: SlotDataView) => dataNotice(store, record, current.nodeId)
+  const notice = isJob(service.spec) ? noticeOf(data) : undefined
+  const serving = data.sharers.filter(
+    ({ service: { spec } }) => !isJob(spec) && replicasOf(spec) > 0,
+  )
+  if (notice === undefined || serving.some(noticeOf)) return undefined
+  const advice = `to accept: skein service accept-volumes ${service.spec.Name}`
+  return { reason: notice.message, advice }
+}
 
 /** Tells the user that a task started without its slot's previous data. */
-interface MoveNotice {
+interface StartNotice {
   readonly message: string
   /** The first node on which the slot left data, or empty if it cannot return to any. */
   readonly nodeId: string
@@ -22,12 +150,12 @@ interface MoveNotice {
 }
 
 /** Returns a notice if the task is current, has started, and its slot has data on another node. */
-export function moveNotice(store: StoreView, task: Task): MoveNotice | undefined {
+export function startNotice(store: StoreView, task: Task): StartNotice | undefined {
   if (!hasStarted(task) || compareTaskStates(task.desiredState, 'complete') > 0) return undefined
-  const data = findSlotData(volumeView(store), task)
+  const data = findSlotData(store, task)
   // The record does not describe a takeover until the leader has adopted it.
   if (data !== undefined && findPair(store, task)?.standbyNodeId === task.nodeId) return undefined
-  // A job's earlier run may have ended before the slot moved.
+  // A job's earlier run may have ended before the slot changed nodes.
   if (isTerminal(task.status.state) && task.nodeId !== data?.current.nodeId) return undefined
   return data && dataNotice(store, data, task.nodeId)
 }
@@ -37,9 +165,9 @@ export function dataNotice(
   store: StoreView,
   data: SlotData,
   homeId: string,
-): MoveNotice | undefined {
-  // A task that is still running on a lost node gets no notice: its successor moved, but the task
-  // itself still has its data.
+): StartNotice | undefined {
+  // A task that is still running on a lost node gets no notice: its successor has started
+  // elsewhere, but the task itself still has its data.
   const isOnAbandonedNode = data.abandoned.some(({ nodeId }) => nodeId === homeId)
   const others = [...data.abandoned, data.current].filter(({ nodeId }) => nodeId !== homeId)
   const { usedCopy, renamed = [], replaced = [] } = data

@@ -5,7 +5,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
 import { formatVolumes } from '../../control/model/task-volumes.ts'
 import {
-  acceptMoves,
+  acceptNotices,
   chooseVolumes,
   hasStoppingTasks,
 } from '../../control/volumes/volume-choices.ts'
@@ -51,8 +51,8 @@ async function accept(components: ApiComponents, request: ApiRequest): Promise<E
   // Make the first proposal even if it is empty, so that a swarm on an older format rejects the
   // request.
   let part = 0
-  do await propose(acceptMoves(store, id), part++)
-  while (acceptMoves(store, id).length > 0)
+  do await propose(acceptNotices(store, id), part++)
+  while (acceptNotices(store, id).length > 0)
   return empty(204)
 }
 

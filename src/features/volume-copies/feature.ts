@@ -1,6 +1,7 @@
 /** Lets managers and pairs copy volumes between nodes. The code is loaded on first use. */
 import { join } from 'node:path'
 import type { LocalPairs } from '../../agent/standby/interfaces.ts'
+import type { NodeChecks } from '../../control/transfers/interfaces.ts'
 import { transferLoop } from '../../control/transfers/transfer-loop.ts'
 import type { VolumeCopier, CopierComponents } from './interfaces.ts'
 import { Lazy } from '../../base/lazy.ts'
@@ -10,7 +11,6 @@ import { lazyChannel } from '../../image/peers/channel.ts'
 import type { NodeCopies } from './node-copies.ts'
 import { CHECK_STREAM, COPY_METHOD, PACK_METHOD, PAIR_METHOD, unknownPairError } from './methods.ts'
 import type { PairCopier } from './pairs/pair-copier.ts'
-import type { NodeChecks } from '../../control/transfers/node-checks.ts'
 import type { Feature, FeatureNode } from '../../daemon/feature.ts'
 
 export const volumeCopies: Feature<CopierComponents> = {

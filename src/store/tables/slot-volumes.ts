@@ -72,7 +72,7 @@ export interface VolumeMove {
   readonly error?: string
   /** Set if the error comes from a check, and not from a copy. */
   readonly isCheckError?: true
-  /** The destinations that have failed so far (`control/volumes/failed-moves.ts`). */
+  /** The destinations that have failed so far (`control/volumes/move-steps.ts`). */
   readonly failedNodeIds?: readonly string[]
 }
 

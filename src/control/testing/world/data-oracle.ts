@@ -15,6 +15,7 @@ import { slotKey, type Task } from '../../../store/tables/tasks.ts'
 import { isUsable } from '../../model/node-condition.ts'
 import { isPlaced, isStandby, shouldRun } from '../../model/task-state.ts'
 import { claimsOf } from '../../volumes/claims.ts'
+import { dataOfRecord } from '../../volumes/slot-data.ts'
 import { divergedVolumes, splitPartners } from '../../volumes/data-conflicts.ts'
 import { hasOneSlot } from '../../volumes/partners.ts'
 import { dataNotice } from '../../volumes/volume-notices.ts'
@@ -123,7 +124,10 @@ export class DataOracle {
       return partners.includes(serviceId) && site === task.site
     })
     const records = tasks.flatMap((each) => this.#recordOf(each) ?? [])
-    const isKnown = records.some((r) => r.separate ?? splitPartners(store, r).length > 0)
+    const isKnown = records.some((record) => {
+      const data = dataOfRecord(store, record)
+      return record.separate ?? (data && splitPartners(data).length > 0)
+    })
     return new Set(tasks.map(({ nodeId }) => nodeId)).size > 1 && !isKnown
   }
 

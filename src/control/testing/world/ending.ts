@@ -12,7 +12,7 @@ import { isAllocated } from '../../allocator/endpoints.ts'
 import { isDirty } from '../../state/outdated-tasks.ts'
 import { isJob } from '../../model/service-mode.ts'
 import { isStandby, isUnassigned, shouldRun } from '../../model/task-state.ts'
-import { missingTrouble } from '../../volumes/data-conflicts.ts'
+import { findNotice } from '../notices.ts'
 import { ownersOf } from '../../model/shared-volumes.ts'
 import { dataNotice } from '../../volumes/volume-notices.ts'
 import { applyEvent, maybeChoose, repair } from './events.ts'
@@ -119,7 +119,7 @@ function lastChange({ swarm: { store } }: World): number {
 function adviceFor({ swarm: { store } }: World, recordId: string): string | undefined {
   const record = store.get('slotVolumes', recordId)
   const service = store.get('services', record?.serviceId ?? '')
-  return record && service && missingTrouble(store, service, record)?.advice
+  return record && service && findNotice(store, record, 'volume-missing')?.advice
 }
 
 function followAdvice(world: World, recordId: string): boolean {

@@ -17,7 +17,7 @@ import { runJob } from '../../commands/job-commands.ts'
 import { createNetwork } from '../../commands/network-commands.ts'
 import { cancelRebalance, requestRebalance } from '../../commands/rebalance-commands.ts'
 import { isJob, serviceMode } from '../../model/service-mode.ts'
-import { acceptMoves, chooseVolumes } from '../../volumes/volume-choices.ts'
+import { acceptNotices, chooseVolumes } from '../../volumes/volume-choices.ts'
 import { byAge, shouldRun } from '../../model/task-state.ts'
 import { withImage, withTemplate } from '../specs.ts'
 import {
@@ -118,7 +118,7 @@ const ON_SERVICE = {
   'cancel rebalance': ({ swarm }, service) => maybeWrite(swarm, () => cancelRebalance(service)),
   'accept volumes'(world, { id }) {
     world.onOperator?.('dismiss')
-    maybeWrite(world.swarm, () => acceptMoves(world.swarm.store, id))
+    maybeWrite(world.swarm, () => acceptNotices(world.swarm.store, id))
   },
   'start empty': (world, service) => maybeChoose(world, service, { nodeId: '', slots: [] }),
 } satisfies Record<string, Effect<Service>>

@@ -14,7 +14,7 @@ import { isUsable } from '../../model/node-condition.ts'
 import { isGlobal, isJob, replicasOf } from '../../model/service-mode.ts'
 import { unmetDependency } from '../../state/site-dependencies.ts'
 import { isUnassigned, shouldRun, withoutStandbys } from '../../model/task-state.ts'
-import { missingTrouble } from '../../volumes/data-conflicts.ts'
+import { findNotice } from '../notices.ts'
 import { hasOneSlot } from '../../volumes/partners.ts'
 import {
   hasCapacity,
@@ -121,7 +121,7 @@ const EXCUSES: Record<string, Excuse> = {
   'an operator has to choose its data'({ swarm: { store } }, slot) {
     const record = recordOf(store, slot)
     if (slot.slot === 0) return waitsForData(slot.service) && slot.tasks.some(lacksData)
-    return record !== undefined && missingTrouble(store, slot.service, record) !== undefined
+    return record !== undefined && findNotice(store, record, 'volume-missing') !== undefined
   },
   'no node can take it': (world, slot, isSettled) => !hasDestination(world, slot, isSettled),
 }

@@ -1,6 +1,6 @@
-/** The requests and answers of the checks in `control/transfers/node-checks.ts`. */
+/** The requests and answers of the checks in `control/transfers/interfaces.ts`. */
 import * as z from 'zod'
-import type { TaskQuery, VolumeUse } from '../../../control/transfers/node-checks.ts'
+import type { TaskQuery, VolumeUse } from '../../../control/transfers/interfaces.ts'
 import type { Service } from '../../../store/tables/services.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
 import type { HeaderOf } from '../../../base/mesh-method.ts'

@@ -6,6 +6,7 @@ import { decodeRegistryAuth } from '../../../api/images/registry-auth.ts'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import type { SwarmMember } from '../../../cluster/member.ts'
 import { sourceOfSlot } from '../../../control/state/slot-spec.ts'
+import type { VolumeUse } from '../../../control/transfers/interfaces.ts'
 import { bytesAboveReserve } from '../../../host/disk-space.ts'
 import type { Images, LookupOptions, ReadyImage } from '../../../image/interfaces.ts'
 import type { Runtimes } from '../../../runtime/classes/runtimes.ts'
@@ -19,7 +20,6 @@ import type { VolumeStore } from '../../../volumes/volume-store.ts'
 import type { AdmissionHook } from '../../../node/admission/admission-hook.ts'
 import { type CheckRequest, CONTAINERS_MAX, trialTask } from './check-messages.ts'
 import type { Verdict, TaskRequest } from './check-messages.ts'
-import type { VolumeUse } from '../../../control/transfers/node-checks.ts'
 
 export interface CheckServerComponents {
   readonly member: Pick<SwarmMember, 'nodeId' | 'store' | 'mountsOf' | 'credentialsOf'>

@@ -1,5 +1,5 @@
 import test from 'ava'
-import { storableError } from './failed-moves.ts'
+import { storableError } from './move-steps.ts'
 
 test("the stored error of a copy does not name the volume's files", (t) => {
   const cause = "EPERM: operation not permitted, link '/proc/a' -> '/proc/private'"
