@@ -10,9 +10,9 @@ import { duplexPair, type Duplex } from 'node:stream'
 import { AssertionError } from '../base/assert.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import { newIdentifier } from '../base/identifiers.ts'
+import { maybeFind } from '../containers/container-wait.ts'
 import { ORIGIN_CHARACTERS_MAX } from '../store/audit/audit-event.ts'
 import { ACCESS_HEADER, assertAccess, readOnly, type Caller } from '../http/callers.ts'
-import type { NodeContainers } from '../containers/interfaces.ts'
 import type { RemoteContainers, RemoteRequest } from '../containers/remote-containers.ts'
 import { HttpServer } from '../http/http-server.ts'
 import type { ApiComponents } from './components.ts'
@@ -236,7 +236,7 @@ class DockerApiServer implements ApiServer {
       return { ...local, nodeId: remote.nodeOfExec(id) }
     }
     if (name === undefined || !path.startsWith('/containers/')) return local
-    if (hasContainer(containers, name)) return local
+    if (maybeFind(containers, name) !== undefined) return local
     const found = findRemote(remote, name, path)
     if (found === undefined) return local
     const isLocal = found.nodeId === this.#components.context()?.nodeId
@@ -311,16 +311,6 @@ function findRemote(
   } catch (error) {
     if (!path.endsWith('/json') || !isSwarmError(error, 'INVALID_ARGUMENT')) throw error
     throw new SwarmError('NOT_FOUND', error.message)
-  }
-}
-
-function hasContainer(containers: NodeContainers, reference: string): boolean {
-  try {
-    containers.find(reference)
-    return true
-  } catch (error) {
-    if (isSwarmError(error, 'NOT_FOUND')) return false
-    throw error
   }
 }
 

@@ -1,6 +1,6 @@
 /** Handles damaged files in the data directory (docs/reference/damaged-files.md). */
 import { rename } from 'node:fs/promises'
-import { SwarmError, asStorageError, hasErrno, isSwarmError } from './errors.ts'
+import { SwarmError, asStorageError, hasErrno, ignoreCode } from './errors.ts'
 import type { Logger } from './log.ts'
 
 export const DAMAGED_SUFFIX = '.damaged'
@@ -25,6 +25,4 @@ export function damagedFileError(path: string, remedy: string): SwarmError {
 }
 
 /** A rejection handler that turns STORAGE_CORRUPT into undefined. */
-export function unlessDamaged(error: unknown): undefined {
-  if (!isSwarmError(error, 'STORAGE_CORRUPT')) throw error
-}
+export const unlessDamaged = ignoreCode('STORAGE_CORRUPT')

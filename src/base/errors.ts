@@ -63,6 +63,22 @@ export function ignoreErrno(...names: readonly string[]): (error: unknown) => un
   }
 }
 
+/** Like {@link ignoreErrno}, for a {@link SwarmError}. Without codes, it ignores all of them. */
+export function ignoreCode(...codes: readonly ErrorCode[]): (error: unknown) => undefined {
+  return (error) => {
+    if (!isSwarmError(error, ...codes)) throw error
+  }
+}
+
+/** The synchronous counterpart of a promise's `catch`. */
+export function catching<T, U>(action: () => T, onError: (error: unknown) => U): T | U {
+  try {
+    return action()
+  } catch (error) {
+    return onError(error)
+  }
+}
+
 /** Whether `error` or one of its causes says that a disk is full. */
 export function isDiskFullError(error: unknown): boolean {
   return isCausedBy(error, ['STORAGE_FULL', 'ENOSPC', 'EDQUOT'])

@@ -12,6 +12,14 @@ export class ApiError extends Error {
   }
 }
 
+/** Returns a rejection handler that ignores these statuses, or all of them if none is given. */
+export function ignoreStatus(...statuses: readonly number[]): (error: unknown) => undefined {
+  return (error) => {
+    if (!(error instanceof ApiError)) throw error
+    if (statuses.length > 0 && !statuses.includes(error.status)) throw error
+  }
+}
+
 /** The daemon cannot be reached. */
 export class ConnectionError extends Error {
   override readonly name = 'ConnectionError'

@@ -15,6 +15,7 @@ import { RUNTIME_LABEL } from '../store/specs/run-options.ts'
 import type { RotationJson } from '../api/secrets/rotation.ts'
 import type { NetworkSpec, NodeSpec, ServiceSpec } from '../store/specs/spec.ts'
 import { USERNS_LABEL } from '../store/specs/user-namespace.ts'
+import { ignoreStatus } from './connection-errors.ts'
 import { ApiError, type ApiClient, type CallOptions, type Query } from './connection.ts'
 import type { Declared } from '../http/skein-routes.ts'
 import type { TransferEstimateJson } from '../api/images/image-plan.ts'
@@ -126,12 +127,7 @@ export class SwarmApi {
 
   /** Resolves to undefined if the daemon is older than release 0.3.0. */
   async status(query: { readonly confirm?: string } = {}): Promise<StatusReport | undefined> {
-    try {
-      return await this.client.request('GET /skein/status', { query })
-    } catch (error) {
-      if (error instanceof ApiError && error.status === 404) return undefined
-      throw error
-    }
+    return await this.client.request('GET /skein/status', { query }).catch(ignoreStatus(404))
   }
 
   images(query: Query = {}): Promise<ImageJson[]> {
@@ -353,15 +349,5 @@ async function castResponse<T>(response: Promise<unknown>): Promise<T> {
   return (await response) as T
 }
 
-/**
- * Resolves to the response, or to undefined if this node is not a manager and so cannot read the
- * swarm's state.
- */
-export async function ignoreNotManager<T>(response: Promise<T>): Promise<T | undefined> {
-  try {
-    return await response
-  } catch (error) {
-    if (error instanceof ApiError && error.status === 503) return undefined
-    throw error
-  }
-}
+/** A rejection handler for a node that is not a manager, and so cannot read the swarm's state. */
+export const ignoreNotManager = ignoreStatus(503)

@@ -11,7 +11,7 @@
  */
 import { LoopRunner } from '../store/loops/loop-runner.ts'
 import type { SwarmContext } from './interfaces.ts'
-import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
+import { SwarmError, errorText, ignoreCode } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { formatHostPort, buildMultiaddr, parseHostPort } from '../mesh/addresses.ts'
 import type { MeshHost } from '../mesh/mesh.ts'
@@ -198,10 +198,7 @@ export class SwarmMember {
    */
   async reach(nodeId: string, address: string): Promise<boolean> {
     const endpoint = parseHostPort(address)
-    const found = await this.mesh.identify(buildMultiaddr(endpoint)).catch((error: unknown) => {
-      if (isSwarmError(error)) return undefined
-      throw error
-    })
+    const found = await this.mesh.identify(buildMultiaddr(endpoint)).catch(ignoreCode())
     const owner = found === undefined ? nodeId : this.#connections?.links.nodeIdForPeer(found)
     if (owner !== nodeId) {
       const actual = owner === undefined ? 'is not a member of this swarm' : `is node ${owner}`

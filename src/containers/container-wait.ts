@@ -3,10 +3,10 @@
  * that the client can inspect, remove or start the container straight away.
  */
 import { rejectOnAbort } from '../base/deadline.ts'
+import { catching, ignoreCode } from '../base/errors.ts'
 import { exitCodeOf, isUp } from './container-state.ts'
 import type { ContainerOperations, NodeContainer, NodeContainers } from './interfaces.ts'
 import { delay, type Clock } from '../base/clock.ts'
-import { isSwarmError } from '../base/errors.ts'
 import type { EventLog } from '../base/event-log.ts'
 import type { TaskExit } from '../runtime/executor.ts'
 import type { StandaloneContainers } from './standalone/standalone-containers.ts'
@@ -83,10 +83,5 @@ export async function waitForTask(
 
 /** Returns the current state of a container, or undefined if it has been removed. */
 export function maybeFind(containers: NodeContainers, id: string): NodeContainer | undefined {
-  try {
-    return containers.find(id)
-  } catch (error) {
-    if (isSwarmError(error, 'NOT_FOUND')) return undefined
-    throw error
-  }
+  return catching(() => containers.find(id), ignoreCode('NOT_FOUND'))
 }

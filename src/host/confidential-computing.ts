@@ -6,7 +6,7 @@
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { hasErrno } from '../base/errors.ts'
+import { catching, ignoreErrno } from '../base/errors.ts'
 
 const PARAMETERS = {
   'skein.sev-snp': 'module/kvm_amd/parameters/sev_snp',
@@ -20,11 +20,7 @@ export function confidentialLabels(sysfs = '/sys'): Record<string, string> {
 }
 
 function isEnabled(parameter: string): boolean {
-  try {
-    // Boolean parameters read `Y`, and integer ones `1`.
-    return ['Y', '1'].includes(readFileSync(parameter, 'latin1').trim())
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT', 'EACCES', 'EPERM')) return false
-    throw error
-  }
+  // Boolean parameters read `Y`, and integer ones `1`.
+  const read = (): string => readFileSync(parameter, 'latin1').trim()
+  return ['Y', '1'].includes(catching(read, ignoreErrno('ENOENT', 'EACCES', 'EPERM')) ?? '')
 }

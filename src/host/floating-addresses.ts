@@ -5,7 +5,7 @@
  */
 import { existsSync, globSync, readFileSync, readdirSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
-import { hasErrno } from '../base/errors.ts'
+import { catching, ignoreErrno } from '../base/errors.ts'
 import { sha256Hex } from '../base/identifiers.ts'
 import { formatIp, parseIp } from '../base/ip-block.ts'
 
@@ -46,7 +46,8 @@ export function readConfiguredAddresses(
   const paths = directories.flatMap((parent) => namesIn(parent).map((name) => join(parent, name)))
   const files = new Set(paths.filter((path) => path.endsWith('.conf')))
   for (const file of files) {
-    const text = ifReadable(() => readFileSync(file, 'utf8'))?.replaceAll(COMMENT, '') ?? ''
+    const text =
+      catching(() => readFileSync(file, 'utf8'), ignoreUnreadable)?.replaceAll(COMMENT, '') ?? ''
     for (const pattern of captures(text, INCLUDE)) {
       for (const included of globSync(resolve(dirname(file), pattern))) files.add(included)
     }
@@ -61,15 +62,10 @@ function captures(text: string, pattern: RegExp): string[] {
 }
 
 function namesIn(directory: string): string[] {
-  return existsSync(directory) ? (ifReadable(() => readdirSync(directory)) ?? []) : []
+  return existsSync(directory)
+    ? (catching(() => readdirSync(directory), ignoreUnreadable) ?? [])
+    : []
 }
 
 /** The files belong to another program, and a daemon without root may not be able to read them. */
-function ifReadable<T>(read: () => T): T | undefined {
-  try {
-    return read()
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT', 'EACCES', 'EISDIR', 'ENOTDIR', 'ELOOP')) return undefined
-    throw error
-  }
-}
+const ignoreUnreadable = ignoreErrno('ENOENT', 'EACCES', 'EISDIR', 'ENOTDIR', 'ELOOP')

@@ -4,7 +4,7 @@
  * kernel's `admin-guide/iostats.rst`.
  */
 import { readFileSync, readdirSync } from 'node:fs'
-import { hasErrno } from '../base/errors.ts'
+import { catching, ignoreErrno } from '../base/errors.ts'
 
 /** The columns of a `cpu` line in /proc/stat. Guest time is included in the first two. */
 export const CPU_MODES = [
@@ -130,23 +130,16 @@ export class HostUsage {
   }
 
   #read(path: string): string {
-    return unlessHidden(() => readFileSync(this.#root + path, 'utf8')) ?? ''
+    return catching(() => readFileSync(this.#root + path, 'utf8'), ignoreHidden) ?? ''
   }
 
   #list(path: string): readonly string[] {
-    return unlessHidden(() => readdirSync(this.#root + path)) ?? []
+    return catching(() => readdirSync(this.#root + path), ignoreHidden) ?? []
   }
 }
 
 /** Sandboxes and restricted service units hide parts of /proc and /sys. */
-function unlessHidden<T>(read: () => T): T | undefined {
-  try {
-    return read()
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT', 'EACCES', 'EPERM')) return undefined
-    throw error
-  }
-}
+const ignoreHidden = ignoreErrno('ENOENT', 'EACCES', 'EPERM')
 
 function parseNumbers(columns: string): readonly number[] {
   return columns.trim().split(/ +/).map(Number)

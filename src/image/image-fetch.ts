@@ -3,7 +3,7 @@
  * starting at the root and following only the branch for this host's platform. The layers are
  * fetched afterwards.
  */
-import { SwarmError, isSwarmError } from '../base/errors.ts'
+import { SwarmError, ignoreCode } from '../base/errors.ts'
 import { imageNotFound } from '../formats/missing-image.ts'
 import type { ContentStore } from './storage/content-store.ts'
 import { MAX_DOCUMENT_BYTES, documentTooLarge } from './storage/staged-blob.ts'
@@ -137,11 +137,6 @@ async function fetchDocument(context: FetchContext, request: DocumentRequest): P
 }
 
 async function isIntact(content: ContentStore, digest: Digest): Promise<boolean> {
-  try {
-    await content.document(digest)
-    return true
-  } catch (error) {
-    if (isSwarmError(error, 'STORAGE_CORRUPT', 'NOT_FOUND')) return false
-    throw error
-  }
+  const unusable = ignoreCode('STORAGE_CORRUPT', 'NOT_FOUND')
+  return (await content.document(digest).catch(unusable)) !== undefined
 }

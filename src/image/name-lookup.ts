@@ -4,7 +4,7 @@
  * node. A name is "learned" if a node has it only because it fetched an image under that name. A
  * learned name may be stale, so it is used only when no other node responds.
  */
-import { isSwarmError } from '../base/errors.ts'
+import { ignoreCode } from '../base/errors.ts'
 import type { Digest } from './oci/digest.ts'
 import { imageNotFound } from '../formats/missing-image.ts'
 import type { LocalImage, LocalImages } from './storage/local-images.ts'
@@ -137,12 +137,9 @@ export class NameLookup {
     reference: string,
     signal: AbortSignal,
   ): Promise<PeerResolution | undefined> {
-    try {
-      return await this.#components.fetcher?.resolve(reference, signal, true)
-    } catch (error) {
-      if (isSwarmError(error, 'UNAVAILABLE')) return undefined
-      throw error
-    }
+    return await this.#components.fetcher
+      ?.resolve(reference, signal, true)
+      .catch(ignoreCode('UNAVAILABLE'))
   }
 }
 

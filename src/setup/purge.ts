@@ -7,7 +7,7 @@ import { existsSync, statSync } from 'node:fs'
 import { mkdir, readFile, readdir, realpath, rm, rmdir } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { chooseExecutor } from '../runtime/choose-executor.ts'
-import { SwarmError, isSwarmError, ignoreErrno } from '../base/errors.ts'
+import { SwarmError, ignoreCode, ignoreErrno } from '../base/errors.ts'
 import type { Runtimes } from '../runtime/classes/runtimes.ts'
 import { withBuiltin } from '../runtime/open-runtimes.ts'
 import { VolumeStore } from '../volumes/volume-store.ts'
@@ -143,12 +143,8 @@ function remove(path: string): Promise<void> {
  * reason for the purge.
  */
 async function readNodeId(swarmDirectory: string): Promise<string> {
-  try {
-    return (await readMembership(swarmDirectory))?.nodeId ?? ''
-  } catch (error) {
-    if (isSwarmError(error, 'STORAGE_CORRUPT', 'NEWER_FORMAT')) return ''
-    throw error
-  }
+  const unreadable = ignoreCode('STORAGE_CORRUPT', 'NEWER_FORMAT')
+  return (await readMembership(swarmDirectory).catch(unreadable))?.nodeId ?? ''
 }
 
 async function killDaemon(clock: Clock, dataDirectory: string): Promise<void> {

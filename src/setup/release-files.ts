@@ -5,6 +5,7 @@
 import { open, readdir, stat, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
 import { SwarmError, errorText, hasErrno } from '../base/errors.ts'
+import { tryParseJson } from '../base/json.ts'
 import { isVersion } from '../formats/semver.ts'
 import { CARRIES_FIELD } from '../host/carried/manifest.ts'
 import { PlainFile } from '../image/chunks/plain-file.ts'
@@ -163,15 +164,10 @@ async function findManifest(file: FileHandle, sizeBytes: number): Promise<Manife
 function parseManifest(asset: Buffer): Manifest | undefined {
   if (asset.length < LENGTH_BYTES) return undefined
   const length = Math.min(Number(asset.readBigUInt64LE()), MANIFEST_BYTES_MAX)
-  try {
-    const text = asset.toString('utf8', LENGTH_BYTES, LENGTH_BYTES + length)
-    const manifest = Object(JSON.parse(text)) as Manifest
-    return manifest['name'] === 'skein' ? manifest : undefined
-  } catch (error) {
-    // The same bytes can occur elsewhere, for example in V8's code cache.
-    if (error instanceof SyntaxError) return undefined
-    throw error
-  }
+  // The same bytes can occur elsewhere, for example in V8's code cache.
+  const text = asset.toString('utf8', LENGTH_BYTES, LENGTH_BYTES + length)
+  const manifest = Object(tryParseJson(text)) as Manifest
+  return manifest['name'] === 'skein' ? manifest : undefined
 }
 
 async function readAt(file: FileHandle, position: number, length: number): Promise<Buffer> {

@@ -8,7 +8,7 @@ import { existsSync } from 'node:fs'
 import { open, opendir, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { writeFileDurably } from '../base/durable-file.ts'
-import { isSwarmError, hasErrno } from '../base/errors.ts'
+import { ignoreErrno, isSwarmError } from '../base/errors.ts'
 import { readJsonFile } from '../base/json-file.ts'
 import { makeDirectoryDurably, removeDurably } from '../host/files/durable-directory.ts'
 import { isExternalVolume, type Volume } from '../store/specs/local-volume.ts'
@@ -86,13 +86,8 @@ async function maybeOverwrite(path: string, content: Buffer): Promise<boolean> {
 /** Identifies a directory across renames and reboots. Mounted storage is never accessed. */
 export async function directoryStamp({ mountpoint, options }: Files): Promise<string | undefined> {
   if (isExternalVolume(options)) return 'mounted storage'
-  try {
-    const { ino, birthtimeNs } = await stat(mountpoint, { bigint: true })
-    return `${ino} ${birthtimeNs}`
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT')) return undefined
-    throw error
-  }
+  const stats = await stat(mountpoint, { bigint: true }).catch(ignoreErrno('ENOENT'))
+  return stats && `${stats.ino} ${stats.birthtimeNs}`
 }
 
 /** Whether a directory has no more than a new file system does. */

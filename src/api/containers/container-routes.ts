@@ -1,5 +1,5 @@
 /** Lists and inspects the containers on this node (`docker ps`, `docker inspect`). */
-import { isSwarmError } from '../../base/errors.ts'
+import { ignoreCode } from '../../base/errors.ts'
 import type { ImageDetails } from '../../image/interfaces.ts'
 import { isUp } from '../../containers/container-state.ts'
 import { containerInspectJson } from './container-json.ts'
@@ -114,11 +114,6 @@ async function inspectImage(
   { imageCommands }: ApiComponents,
   reference: string,
 ): Promise<ImageDetails | undefined> {
-  try {
-    return await imageCommands.inspect(reference)
-  } catch (error) {
-    // The short ID has become ambiguous, or the image is being removed.
-    if (isSwarmError(error, 'INVALID_ARGUMENT', 'NOT_FOUND')) return undefined
-    throw error
-  }
+  // The short ID has become ambiguous, or the image is being removed.
+  return await imageCommands.inspect(reference).catch(ignoreCode('INVALID_ARGUMENT', 'NOT_FOUND'))
 }

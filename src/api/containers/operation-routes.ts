@@ -2,7 +2,7 @@
 import { cpus } from 'node:os'
 import { readFile } from 'node:fs/promises'
 import { delay, wallTimeText } from '../../base/clock.ts'
-import { isSwarmError } from '../../base/errors.ts'
+import { ignoreCode, isSwarmError } from '../../base/errors.ts'
 import { isStopRequest, signalNumber } from '../../formats/signals.ts'
 import { isUp } from '../../containers/container-state.ts'
 import type { ContainerOperations, NodeContainer } from '../../containers/interfaces.ts'
@@ -154,12 +154,7 @@ async function readUsage(
   operations: ContainerOperations,
   container: NodeContainer,
 ): Promise<UsageSample['usage']> {
-  try {
-    return await operations.usage(container)
-  } catch (error) {
-    if (isSwarmError(error, 'FAILED_PRECONDITION')) return undefined
-    throw error
-  }
+  return await operations.usage(container).catch(ignoreCode('FAILED_PRECONDITION'))
 }
 
 /**

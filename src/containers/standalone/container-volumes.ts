@@ -3,7 +3,7 @@
  * name and outlives the container unless the user asks to remove it.
  */
 import { resolve } from 'node:path'
-import { isSwarmError } from '../../base/errors.ts'
+import { ignoreCode } from '../../base/errors.ts'
 import type { NodeVolumes } from '../../store/specs/local-volume.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import { withImageVolumes } from '../../store/specs/mount-options.ts'
@@ -61,13 +61,8 @@ export async function removeUnusedVolumes(
   names: readonly string[],
 ): Promise<void> {
   for (const name of names) {
-    try {
-      await volumes.remove(name)
-    } catch (error) {
-      // Another container uses the volume too, or it has already been removed.
-      const expectedCodes = ['FAILED_PRECONDITION', 'NOT_FOUND'] as const
-      if (!expectedCodes.some((code) => isSwarmError(error, code))) throw error
-    }
+    // Another container uses the volume too, or it has already been removed.
+    await volumes.remove(name).catch(ignoreCode('FAILED_PRECONDITION', 'NOT_FOUND'))
   }
 }
 

@@ -1,5 +1,5 @@
 /** Connects standalone containers to their networks each time they start. */
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, catching, ignoreCode, isSwarmError } from '../../base/errors.ts'
 import {
   PREDEFINED_NETWORK,
   isSwarmEndpoint,
@@ -164,12 +164,7 @@ export class RunNetworks {
   }
 
   #findLinked({ name }: ContainerLink): StandaloneContainer | undefined {
-    try {
-      return this.#findContainer(name)
-    } catch (error) {
-      if (isSwarmError(error, 'NOT_FOUND')) return undefined
-      throw error
-    }
+    return catching(() => this.#findContainer(name), ignoreCode('NOT_FOUND'))
   }
 
   /** Gives a container's new address to those that link to it on the default network. */

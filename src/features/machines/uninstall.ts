@@ -1,4 +1,5 @@
 /** Removes Skein from a machine that the swarm no longer lists. */
+import { ignoreStatus } from '../../client/connection-errors.ts'
 import { ApiError } from '../../client/connection.ts'
 import { shellWord } from '../../base/wording.ts'
 import { LOCAL_PATHS, SETTINGS_PATH } from '../../setup/install/paths.ts'
@@ -102,9 +103,7 @@ async function emptyNode({ reporter }: Machine, state: MachineState): Promise<re
 }
 
 /** A container that was started with `--rm` is removed as soon as it stops. */
-function unlessRemoved(error: unknown): void {
-  if (!(error instanceof ApiError) || ![404, 409].includes(error.status)) throw error
-}
+const unlessRemoved = ignoreStatus(404, 409)
 
 /** The machine's own executable may be missing, or too old to uninstall itself. */
 async function uploadOwnExecutable(machine: Machine, state: MachineState): Promise<string> {

@@ -2,7 +2,7 @@
 import type { ApiComponents } from '../../api/components.ts'
 import { requireManager } from '../../api/access/manager.ts'
 import { findService } from '../../api/lookup.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, catching, ignoreCode } from '../../base/errors.ts'
 import { siteScope } from '../../network/servers/site-scope.ts'
 import { shownTasks } from '../../store/specs/standby.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -45,12 +45,7 @@ export function runningTasks(components: ApiComponents, reference: string): [Tas
 }
 
 function namedService(store: StoreView, reference: string): Service | undefined {
-  try {
-    return findService(store, reference)
-  } catch (error) {
-    if (isSwarmError(error, 'NOT_FOUND')) return undefined
-    throw error
-  }
+  return catching(() => findService(store, reference), ignoreCode('NOT_FOUND'))
 }
 
 /** Accepts the same names as `exec`. A slot's name, such as `web.1`, follows its replacements. */

@@ -6,7 +6,7 @@ import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isSea } from 'node:sea'
 import { rejectOnAbort } from '../../base/deadline.ts'
-import { SwarmError, hasErrno } from '../../base/errors.ts'
+import { SwarmError, ignoreErrno } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
 import { LeaderQuery } from '../../cluster/leader-query.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
@@ -202,10 +202,6 @@ function keepLoop(member: SwarmMember, own: Lazy<NodeReleases>): Loop {
 
 /** Whether any of the store's subdirectories has an entry. */
 async function hasLeftovers(directory: string): Promise<boolean> {
-  try {
-    return (await readdir(directory, { recursive: true })).some((path) => path.includes('/'))
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT')) return false
-    throw error
-  }
+  const paths = await readdir(directory, { recursive: true }).catch(ignoreErrno('ENOENT'))
+  return paths?.some((path) => path.includes('/')) ?? false
 }

@@ -1,5 +1,5 @@
 /** Streams a trace as JSON lines. It requires full access, because arguments can hold secrets. */
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, catching, ignoreCode, isSwarmError } from '../../base/errors.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireManager } from '../../api/access/manager.ts'
@@ -40,9 +40,11 @@ async function* encode(records: AsyncIterable<TraceRecord>): AsyncGenerator<stri
 
 /** @throws NOT_FOUND, INVALID_ARGUMENT when ambiguous, FAILED_PRECONDITION if the task has ended */
 function findTraceTarget(store: StoreView, reference: string): TraceTarget {
-  const service = unlessNotFound(() => findService(store, reference))
+  const service = catching(() => findService(store, reference), ignoreCode('NOT_FOUND'))
   if (service !== undefined) return { serviceId: service.id }
-  const task = unlessNotFound(() => findTask(store, reference)) ?? latestInSlot(store, reference)
+  const task =
+    catching(() => findTask(store, reference), ignoreCode('NOT_FOUND')) ??
+    latestInSlot(store, reference)
   if (task === undefined) {
     throw new SwarmError('NOT_FOUND', `no such task or service: ${reference}`)
   }
@@ -62,13 +64,4 @@ function latestInSlot(store: StoreView, reference: string): Task | undefined {
     .filter((task) => (task.slot > 0 ? String(task.slot) : task.nodeId) === slot)
     .toSorted((a, b) => b.meta.createdVersion - a.meta.createdVersion)
   return tasks.find((task) => !isTerminal(task.status.state) && !awaitsHandover(task)) ?? tasks[0]
-}
-
-function unlessNotFound<T>(find: () => T): T | undefined {
-  try {
-    return find()
-  } catch (error) {
-    if (isSwarmError(error, 'NOT_FOUND')) return undefined
-    throw error
-  }
 }

@@ -1,7 +1,7 @@
 /** Downloads a volume's manifests and packs from the source of a copy, and from no other node. */
 import { join } from 'node:path'
 import { assert, at } from '../../base/assert.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, ignoreCode } from '../../base/errors.ts'
 import { tarSizeBytes } from '../../image/chunks/layer-index.ts'
 import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import type { ExchangeComponents } from '../../image/chunks/transfer/download-peers.ts'
@@ -57,9 +57,7 @@ export class SourceLink {
         throw new SwarmError('RESOURCE_EXHAUSTED', 'the source sent more than was asked for')
       decoded.push(decodeManifest(contentOf(layer)))
       // The exchange would take an invalid manifest for a damaged download, and fetch it again.
-      await decoded.at(-1)?.catch((error: unknown) => {
-        if (!isSwarmError(error, 'INVALID_ARGUMENT')) throw error
-      })
+      await decoded.at(-1)?.catch(ignoreCode('INVALID_ARGUMENT'))
     }
     const exchange = new LayerExchange(this.#components, {
       layers: { ...localLayers(() => similar), has: () => false, ensure },

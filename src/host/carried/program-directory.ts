@@ -12,12 +12,12 @@
  * which matters to processes that outlive the daemon, such as conmon.
  */
 import { existsSync, realpathSync, statSync } from 'node:fs'
-import { readdir, readlink, rm, symlink } from 'node:fs/promises'
+import { readlink, rm, symlink } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { defined } from '../../base/assert.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { SwarmError, ignoreErrno } from '../../base/errors.ts'
-import { readTextFile } from '../../base/json-file.ts'
+import { listDirectory, readTextFile } from '../../base/json-file.ts'
 import { shellWord } from '../../base/wording.ts'
 import { bytesAboveReserve } from '../disk-space.ts'
 import { makeDirectoryDurably, renameDurably } from '../files/durable-directory.ts'
@@ -110,11 +110,11 @@ export class ProgramDirectory {
    */
   async prune(ownId: string | undefined): Promise<void> {
     const kept = new Set([LINKS, ownId])
-    for (const command of await list(join(this.path, LINKS))) {
+    for (const command of await listDirectory(join(this.path, LINKS))) {
       const [, id] = (await linkTarget(join(this.path, LINKS, command))).split('/')
       kept.add(id)
     }
-    for (const name of await list(this.path)) {
+    for (const name of await listDirectory(this.path)) {
       if (!kept.has(name)) await rm(join(this.path, name), { recursive: true })
     }
   }
@@ -150,8 +150,4 @@ async function link(path: string, target: string): Promise<void> {
 
 async function linkTarget(path: string): Promise<string> {
   return (await readlink(path).catch(ignoreErrno('ENOENT', 'EINVAL'))) ?? ''
-}
-
-async function list(directory: string): Promise<string[]> {
-  return (await readdir(directory).catch(ignoreErrno('ENOENT'))) ?? []
 }

@@ -14,7 +14,7 @@
 import { constants, type Stats } from 'node:fs'
 import { open, type FileHandle } from 'node:fs/promises'
 import { assert } from '../../base/assert.ts'
-import { SwarmError, isSwarmError, hasErrno, ignoreErrno } from '../../base/errors.ts'
+import { SwarmError, hasErrno, ignoreCode, ignoreErrno } from '../../base/errors.ts'
 import { pooledCalls, type FileCalls } from './file-calls.ts'
 import { O_PATH, holdFile, type HeldFile } from './held-file.ts'
 
@@ -271,10 +271,7 @@ export async function readTextInRoot(root: string, path: string): Promise<string
 }
 
 /** A `catch` handler that turns a failure to resolve a path into undefined. */
-export function ignoreUnresolved(error: unknown): undefined {
-  if (isSwarmError(error, 'NOT_FOUND', 'INVALID_ARGUMENT')) return undefined
-  throw error
-}
+export const ignoreUnresolved = ignoreCode('NOT_FOUND', 'INVALID_ARGUMENT')
 
 /** Opens a handle to the entry itself, whatever its type. Returns undefined if it is missing. */
 export async function pinEntry({ directory, name }: FileLocation): Promise<FileHandle | undefined> {

@@ -7,6 +7,7 @@
  */
 import { posix } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
+import { tryParseJson } from '../../base/json.ts'
 import { parseDuration, parseUint } from '../../formats/quantity.ts'
 import type { ImageSettings } from '../interfaces.ts'
 
@@ -149,12 +150,8 @@ function parseCommand(argument: string): string[] {
 /** Returns undefined unless the text is a JSON array of strings. */
 export function parseJsonArray(argument: string): string[] | undefined {
   if (!argument.startsWith('[')) return undefined
-  try {
-    const list: unknown = JSON.parse(argument)
-    return Array.isArray(list) && list.every((item) => typeof item === 'string') ? list : undefined
-  } catch {
-    return undefined
-  }
+  const list = tryParseJson(argument)
+  return Array.isArray(list) && list.every((item) => typeof item === 'string') ? list : undefined
 }
 
 /** Parses `A=1 B="two words"` or `A the rest of the line`. */

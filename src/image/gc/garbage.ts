@@ -3,7 +3,7 @@
  * references, and layer blobs that can be reproduced from the unpacked files. The caller must
  * ensure that no content is added during a collection.
  */
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, ignoreCode } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Digest } from '../oci/digest.ts'
 import { layersOf, type ImageTree } from '../oci/image-tree.ts'
@@ -104,10 +104,5 @@ function mark(
  * because clients may request any digest.
  */
 async function tryReadTree(local: LocalImages, digest: Digest): Promise<ImageTree | undefined> {
-  try {
-    return await local.tree(digest)
-  } catch (error) {
-    if (isSwarmError(error)) return undefined
-    throw error
-  }
+  return await local.tree(digest).catch(ignoreCode())
 }

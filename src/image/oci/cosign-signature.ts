@@ -5,6 +5,7 @@
  * Sources: cosign `specs/SIGNATURE_SPEC.md` and `specs/BUNDLE_SPEC.md`; DSSE `protocol.md`.
  */
 import * as z from 'zod'
+import { tryParseJson } from '../../base/json.ts'
 import { digestFromHex, isDigest, type Digest } from './digest.ts'
 import { SIGNATURE_TYPES } from './oci-document.ts'
 
@@ -91,12 +92,7 @@ export function isSameSignature(a: ImageSignature, b: ImageSignature): boolean {
 
 /** Returns undefined unless `text` is JSON that matches the schema. */
 export function tryDecodeJson<T>(schema: z.ZodType<T>, text: string | Uint8Array): T | undefined {
-  try {
-    return schema.safeParse(JSON.parse(Buffer.from(text).toString())).data
-  } catch (error) {
-    if (error instanceof SyntaxError) return undefined
-    throw error
-  }
+  return schema.safeParse(tryParseJson(Buffer.from(text).toString())).data
 }
 
 function readSimpleSignature({ content, annotations }: ImageSignature): SignatureClaim | undefined {

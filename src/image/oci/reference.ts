@@ -7,7 +7,7 @@
  */
 import { registryHost } from '../../formats/image-registry.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, catching, ignoreCode } from '../../base/errors.ts'
 import { isDigest, type Digest } from './digest.ts'
 
 /** A parsed reference. */
@@ -43,12 +43,7 @@ export function parseReference(text: string): ImageReference {
 
 /** Like {@link parseReference}, but returns undefined for a malformed reference. */
 export function tryParseReference(text: string): ImageReference | undefined {
-  try {
-    return parseReference(text)
-  } catch (error) {
-    if (error instanceof SwarmError) return undefined
-    throw error
-  }
+  return catching(() => parseReference(text), ignoreCode())
 }
 
 /** Returns the tag table key: the name and the tag, which defaults to `latest`. */

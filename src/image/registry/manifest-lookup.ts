@@ -6,7 +6,7 @@
  * later pull finds it there, and other nodes fetch it from this one. The registry is always asked,
  * so a stored manifest never bypasses its access control.
  */
-import { isSwarmError } from '../../base/errors.ts'
+import { ignoreCode, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { ContentStore } from '../storage/content-store.ts'
@@ -59,10 +59,5 @@ async function tryStore({ log, content }: LookupComponents, bytes: Uint8Array): 
 }
 
 async function readStored(content: ContentStore, digest: Digest): Promise<Uint8Array | undefined> {
-  try {
-    return await content.document(digest)
-  } catch (error) {
-    if (isSwarmError(error, 'NOT_FOUND', 'STORAGE_CORRUPT')) return undefined
-    throw error
-  }
+  return await content.document(digest).catch(ignoreCode('NOT_FOUND', 'STORAGE_CORRUPT'))
 }

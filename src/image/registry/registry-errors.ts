@@ -4,6 +4,7 @@
  */
 import * as z from 'zod'
 import { SwarmError, errorText, systemErrorCode } from '../../base/errors.ts'
+import { tryParseJson } from '../../base/json.ts'
 import { NOT_ON_ANY_NODE, OFFLINE_ADVICE } from '../../formats/missing-image.ts'
 import { HUB_HOST } from './endpoints.ts'
 import { TransientError } from './retry.ts'
@@ -188,11 +189,6 @@ function detailSuffix(body: string): string {
 }
 
 function parseErrorDetail(body: string): string {
-  try {
-    const found = errorsSchema.safeParse(JSON.parse(body))
-    const [first] = found.data?.errors ?? []
-    return (first?.message || first?.code || '').slice(0, DETAIL_LENGTH_MAX)
-  } catch {
-    return ''
-  }
+  const [first] = errorsSchema.safeParse(tryParseJson(body)).data?.errors ?? []
+  return (first?.message || first?.code || '').slice(0, DETAIL_LENGTH_MAX)
 }

@@ -3,6 +3,7 @@
  * (`archives/archive-writer.ts`). Other tools, such as `cosign save`, list them in `index.json`.
  */
 import * as z from 'zod'
+import { ignoreCode } from '../../base/errors.ts'
 import type { Archive } from '../archives/archive.ts'
 import { signaturesPath } from '../archives/archive-images.ts'
 import { SIGNATURES_MAX, signaturesOf, tryDecodeJson } from '../oci/cosign-signature.ts'
@@ -15,7 +16,6 @@ import {
   decodeReferrers,
   possibleBundles,
   readSignatures,
-  unlessMissing,
   type Entry,
 } from './signature-manifests.ts'
 
@@ -57,11 +57,11 @@ export async function loadSignatures(
 
 /** Returns the layers of a manifest, or of the manifests in a list of referrers. */
 async function layersOf(archive: Archive, digest: Digest): Promise<readonly Entry[]> {
-  const bytes = await unlessMissing(archive.document(digest))
+  const bytes = await archive.document(digest).catch(ignoreCode('NOT_FOUND'))
   if (bytes === undefined) return []
   const layers = [...(decodeLayers(bytes) ?? [])]
   for (const referrer of possibleBundles(decodeReferrers(bytes) ?? [])) {
-    const manifest = await unlessMissing(archive.document(referrer.digest))
+    const manifest = await archive.document(referrer.digest).catch(ignoreCode('NOT_FOUND'))
     layers.push(...((manifest && decodeLayers(manifest)) ?? []))
   }
   return layers

@@ -1,7 +1,7 @@
 /** Downloads and uploads the signatures of one image in a registry. */
 import type { Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
-import { isSwarmError } from '../../base/errors.ts'
+import { ignoreCode, isSwarmError } from '../../base/errors.ts'
 import { isSameSignature, signaturesOf, type ImageSignature } from '../oci/cosign-signature.ts'
 import { isDigest, sha256, type Digest } from '../oci/digest.ts'
 import { MEDIA_TYPES, type Descriptor } from '../oci/oci-document.ts'
@@ -20,7 +20,6 @@ import {
   referrersTag,
   simpleArtifact,
   simpleSignaturesTag,
-  unlessMissing,
 } from './signature-manifests.ts'
 import type { Artifact, Entry } from './signature-manifests.ts'
 
@@ -138,7 +137,7 @@ export class RegistrySignatures {
       (await this.#request((signal) => repository.lacksManifest(reference, signal)))
     if (isAbsent) return undefined
     const request = this.#request((signal) => repository.manifest(reference, signal))
-    return (await unlessMissing(request))?.bytes
+    return (await request.catch(ignoreCode('NOT_FOUND')))?.bytes
   }
 
   async #putArtifact({ manifest, blobs }: Artifact, reference: string): Promise<void> {

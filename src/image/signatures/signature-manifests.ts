@@ -9,7 +9,7 @@
  * Source: OCI distribution-spec 1.1, "Listing Referrers" and "Referrers Tag Schema".
  */
 import * as z from 'zod'
-import { isSwarmError } from '../../base/errors.ts'
+import { ignoreCode } from '../../base/errors.ts'
 import {
   SIGNATURE_BYTES_MAX,
   SIGNATURE_PREDICATE,
@@ -100,7 +100,7 @@ export async function readSignatures(
 ): Promise<ImageSignature[]> {
   const types: readonly string[] = Object.values(SIGNATURE_TYPES)
   const readText = async (digest: Digest): Promise<string> => {
-    const bytes = await unlessMissing(readBlob(digest))
+    const bytes = await readBlob(digest).catch(ignoreCode('NOT_FOUND'))
     return bytes && bytes.length <= SIGNATURE_BYTES_MAX ? Buffer.from(bytes).toString() : ''
   }
   // Simple signatures of one image usually share their payload.
@@ -114,16 +114,6 @@ export async function readSignatures(
     if (signature !== undefined) signatures.push(signature)
   }
   return signatures
-}
-
-/** Returns undefined instead of throwing NOT_FOUND. */
-export async function unlessMissing<T>(work: Promise<T>): Promise<T | undefined> {
-  try {
-    return await work
-  } catch (error) {
-    if (isSwarmError(error, 'NOT_FOUND')) return undefined
-    throw error
-  }
 }
 
 /** Builds the manifest for `sha256-HEX.sig`, with `signatures` after any existing layers. */

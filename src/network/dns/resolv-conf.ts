@@ -6,7 +6,7 @@
 import { readFileSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
 import type { Clock } from '../../base/clock.ts'
-import { hasErrno } from '../../base/errors.ts'
+import { catching, hasErrno, ignoreErrno } from '../../base/errors.ts'
 import { nameServers, searchDomains } from '../../host/resolv-conf.ts'
 
 /** Maximum number of servers to use (`MAXNS`). */
@@ -40,12 +40,8 @@ export class ResolvConf {
 
   /** Returns the current search domains. A file that containers cannot inherit has none. */
   searchDomains(): readonly string[] {
-    try {
-      return searchDomains(readFileSync(this.#path, 'utf8'))
-    } catch (error) {
-      if (hasErrno(error, 'ENOENT') || hasErrno(error, 'EACCES')) return []
-      throw error
-    }
+    const text = catching(() => readFileSync(this.#path, 'utf8'), ignoreErrno('ENOENT', 'EACCES'))
+    return text === undefined ? [] : searchDomains(text)
   }
 
   async #reload(): Promise<void> {

@@ -10,7 +10,7 @@
  * A name whose tasks are all outside the service's site scope still exists, without addresses, so
  * that it is not forwarded upstream.
  */
-import { isSwarmError } from '../../base/errors.ts'
+import { catching, ignoreCode } from '../../base/errors.ts'
 import { localityOf } from '../../store/specs/locality.ts'
 import { expandTemplate, templateValues } from '../../store/specs/task-templates.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -186,13 +186,8 @@ function hostnameOf({ store }: NameContext, service: Service, task: Task): strin
   const { Hostname: template = '' } = task.spec.ContainerSpec
   if (template === '') return undefined
   const values = templateValues({ task, service, node: store.get('nodes', task.nodeId) })
-  try {
-    return expandTemplate(template, values)
-  } catch (error) {
-    // The task fails to start with the same error, and reports it.
-    if (isSwarmError(error)) return undefined
-    throw error
-  }
+  // The task fails to start with the same error, and reports it.
+  return catching(() => expandTemplate(template, values), ignoreCode())
 }
 
 /** Returns the healthy tasks, narrowed to the reachable and then to the preferred ones, if any. */

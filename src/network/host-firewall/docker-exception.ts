@@ -6,7 +6,7 @@
  * The rules stay at the end of the chain, where they override only the policy. Docker's own rules
  * and the administrator's still apply. With ufw, the policy is ufw's, and the rules are removed.
  */
-import { isSwarmError } from '../../base/errors.ts'
+import { ignoreCode } from '../../base/errors.ts'
 import { firewallDevices } from '../../host/kernel-names.ts'
 import { hasDevice } from '../../host/network-devices.ts'
 import { runToExit, runTool } from '../../host/run-command.ts'
@@ -78,11 +78,6 @@ async function deleteRules(program: string, rules: readonly string[]): Promise<v
 
 /** Returns nothing if the program is missing or the kernel lacks its address family. */
 async function listChain(program: string): Promise<readonly string[]> {
-  try {
-    const { code, stdout } = await runToExit([program, '-w', '-S', 'FORWARD'])
-    return code === 0 ? stdout.trimEnd().split('\n') : []
-  } catch (error) {
-    if (isSwarmError(error, 'UNAVAILABLE')) return []
-    throw error
-  }
+  const result = await runToExit([program, '-w', '-S', 'FORWARD']).catch(ignoreCode('UNAVAILABLE'))
+  return result?.code === 0 ? result.stdout.trimEnd().split('\n') : []
 }

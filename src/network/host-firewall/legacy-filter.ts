@@ -3,7 +3,7 @@
  * rewritten in nft's syntax, as far as `rule-match.ts` understands it.
  */
 import { readFile } from 'node:fs/promises'
-import { isSwarmError, hasErrno } from '../../base/errors.ts'
+import { ignoreErrno, isSwarmError } from '../../base/errors.ts'
 import { COMMAND_OUTPUT_BYTES_MAX, runTool } from '../../host/run-command.ts'
 import type { BaseChain } from '../netlink/netfilter/nft-chain-reader.ts'
 import { ListedTable } from './listed-table.ts'
@@ -36,12 +36,9 @@ const VERDICTS = new Map([
 export async function legacyPrograms(proc = '/proc'): Promise<LegacyProgram[]> {
   const found = []
   for (const entry of PROGRAMS) {
-    try {
-      const tables = await readFile(`${proc}/net/${entry.tables}`, 'utf8')
-      if (tables.split('\n').includes('filter')) found.push(entry)
-    } catch (error) {
-      if (!hasErrno(error, 'ENOENT', 'EACCES')) throw error
-    }
+    const path = `${proc}/net/${entry.tables}`
+    const tables = await readFile(path, 'utf8').catch(ignoreErrno('ENOENT', 'EACCES'))
+    if (tables?.split('\n').includes('filter')) found.push(entry)
   }
   return found
 }

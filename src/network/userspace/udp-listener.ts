@@ -12,7 +12,7 @@ import { once } from 'node:events'
 import { networkInterfaces } from 'node:os'
 import type { Clock } from '../../base/clock.ts'
 import { sendDatagram } from '../../base/datagram.ts'
-import { hasErrno } from '../../base/errors.ts'
+import { ignoreErrno } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { globalAddresses, namedBridgeAddresses } from '../../host/host-addresses.ts'
 import { ANY_ADDRESS, addressFamily, type VirtualServer } from '../interfaces.ts'
@@ -112,12 +112,8 @@ export class UdpListener {
       if (address !== wildcard && !own.includes(address)) await this.#unbind(address)
     }
     for (const address of own) {
-      try {
-        await this.#bind(address)
-      } catch (error) {
-        // The address has just been removed, or IPv6 is still checking it for duplicates.
-        if (!hasErrno(error, 'EADDRNOTAVAIL')) throw error
-      }
+      // The address has just been removed, or IPv6 is still checking it for duplicates.
+      await this.#bind(address).catch(ignoreErrno('EADDRNOTAVAIL'))
     }
   }
 

@@ -7,10 +7,10 @@
  *
  * The replicated table is derived from the image store, so nothing is written while the two agree.
  */
+import { ignoreCode } from '../../base/errors.ts'
 import type { Requester } from '../../identity/requester.ts'
 import type { Clock } from '../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
-import { isSwarmError } from '../../base/errors.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import { isDigest } from '../../image/oci/digest.ts'
 import type { ImageStore } from '../../image/image-store.ts'
@@ -129,9 +129,7 @@ export class SwarmImageNames implements SwarmNames {
       using limit = deadline(this.#clock, PUBLISH_TIMEOUT_MS, 'image names')
       const { promise, resolve } = Promise.withResolvers<void>()
       this.#waiters.add(resolve)
-      await rejectOnAbort(limit.signal, promise).catch((error: unknown) => {
-        if (!isSwarmError(error, 'TIMED_OUT')) throw error
-      })
+      await rejectOnAbort(limit.signal, promise).catch(ignoreCode('TIMED_OUT'))
       this.#waiters.delete(resolve)
     }
     return (await this.#pendingActions()).length === 0

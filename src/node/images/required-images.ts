@@ -8,7 +8,7 @@
  *   their store index and could be denied an image they need, so workers may fetch anything while
  *   such a node is in the swarm.
  */
-import { isSwarmError } from '../../base/errors.ts'
+import { ignoreCode, isSwarmError } from '../../base/errors.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import type { Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
@@ -92,11 +92,9 @@ export class RequiredImages implements ImageAccess {
 
   async waitForIndex(index: number): Promise<void> {
     using limit = deadline(this.#clock, CATCH_UP_TIMEOUT_MS, 'replica')
-    try {
-      await this.#swarm()?.member?.store.waitForIndex(index, { signal: limit.signal })
-    } catch (error) {
-      if (!isSwarmError(error, 'TIMED_OUT')) throw error
-    }
+    await this.#swarm()
+      ?.member?.store.waitForIndex(index, { signal: limit.signal })
+      .catch(ignoreCode('TIMED_OUT'))
   }
 
   /**

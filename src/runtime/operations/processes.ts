@@ -2,7 +2,7 @@
 import { readlinkSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { hasErrno } from '../../base/errors.ts'
+import { catching, ignoreErrno } from '../../base/errors.ts'
 import { sharedCall } from '../../base/shared-call.ts'
 import { findCgroups } from './cgroup.ts'
 import { readKernelFile } from './kernel-file.ts'
@@ -52,10 +52,6 @@ function readSession(pid: number): string | undefined {
 
 /** Identifies a namespace of a process. Undefined if it has exited or is a kernel thread. */
 export function readNamespace(pid: number | 'self', kind: 'pid' | 'net'): string | undefined {
-  try {
-    return readlinkSync(`/proc/${pid}/ns/${kind}`)
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT', 'ESRCH', 'EACCES')) return undefined
-    throw error
-  }
+  const path = `/proc/${pid}/ns/${kind}`
+  return catching(() => readlinkSync(path), ignoreErrno('ENOENT', 'ESRCH', 'EACCES'))
 }

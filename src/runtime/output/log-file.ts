@@ -2,7 +2,7 @@
 import { openSync, read, statSync, type Stats } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { promisify } from 'node:util'
-import { hasErrno } from '../../base/errors.ts'
+import { catching, ignoreErrno } from '../../base/errors.ts'
 
 export const READ_BYTES = 64 * 1024
 const readAsync = promisify(read)
@@ -48,12 +48,7 @@ export function statIfExists(path: string): Stats | undefined {
 
 /** Opens a file for reading. Returns undefined if it does not exist. */
 export function openIfExists(path: string): number | undefined {
-  try {
-    return openSync(path, 'r')
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT')) return undefined
-    throw error
-  }
+  return catching(() => openSync(path, 'r'), ignoreErrno('ENOENT'))
 }
 
 /** Reads the first bytes of a range. The result is empty if the file ends before the range. */

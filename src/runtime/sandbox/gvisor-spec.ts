@@ -2,7 +2,7 @@
 import { statSync } from 'node:fs'
 import { lstat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { hasErrno } from '../../base/errors.ts'
+import { ignoreErrno } from '../../base/errors.ts'
 import { signalNumber } from '../../formats/signals.ts'
 import { isOnHostNetwork } from '../../store/tables/tasks.ts'
 import type { TaskPlan } from '../executor.ts'
@@ -118,13 +118,8 @@ async function temporaryMount(
 ): Promise<OciMount[]> {
   if (mounts.some(({ destination }) => /^\/tmp\/?$/.test(destination))) return []
   const source = join(directory, 'rootfs', 'tmp')
-  try {
-    // A symbolic link in the image would be resolved on the host.
-    if (!(await lstat(source)).isDirectory()) return []
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT')) return []
-    throw error
-  }
+  // A symbolic link in the image would be resolved on the host.
+  if ((await lstat(source).catch(ignoreErrno('ENOENT')))?.isDirectory() !== true) return []
   const access = task.spec.ContainerSpec.ReadOnly === true ? 'ro' : 'rw'
   return [{ destination: '/tmp', type: 'bind', source, options: ['bind', 'rprivate', access] }]
 }

@@ -8,7 +8,7 @@
 import { readFile, readdir } from 'node:fs/promises'
 import { existsSync, watch, type FSWatcher } from 'node:fs'
 import { delay, type Clock, type Timer } from '../../base/clock.ts'
-import { SwarmError, hasErrno } from '../../base/errors.ts'
+import { SwarmError, hasErrno, ignoreErrno } from '../../base/errors.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { TaskExit } from '../task-plan.ts'
 import { maybeWatchExit } from '../../host/process-exit.ts'
@@ -204,10 +204,6 @@ async function findMonitor(files: TaskFiles): Promise<ProcessIdentity | undefine
 
 /** The read is asynchronous, because it blocks while the process is being swapped in. */
 async function readArguments(pid: number): Promise<readonly string[]> {
-  try {
-    return (await readFile(`/proc/${pid}/cmdline`, 'utf8')).split('\0')
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT', 'ESRCH', 'EACCES', 'EPERM')) return []
-    throw error
-  }
+  const unreadable = ignoreErrno('ENOENT', 'ESRCH', 'EACCES', 'EPERM')
+  return (await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(unreadable))?.split('\0') ?? []
 }

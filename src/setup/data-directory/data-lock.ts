@@ -11,7 +11,7 @@
 import { mkdir, readdir, readlink, rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { SwarmError, errorText, isSwarmError, hasErrno } from '../../base/errors.ts'
+import { SwarmError, errorText, ignoreErrno, isSwarmError } from '../../base/errors.ts'
 import { identifyProcess, identifyStartedProcess } from '../../host/process-identity.ts'
 import { withBallast } from '../../host/ballast.ts'
 
@@ -42,14 +42,9 @@ export function lockHolder(directory: string): Promise<LockHolder | undefined> {
 }
 
 async function readHolder(path: string): Promise<LockHolder | undefined> {
-  let text: string
-  try {
-    text = await readlink(path)
-  } catch (error) {
-    // EINVAL means that the file is not a symlink, so no daemon created it.
-    if (hasErrno(error, 'ENOENT', 'ENOTDIR', 'EINVAL')) return undefined
-    throw error
-  }
+  // EINVAL means that the file is not a symlink, so no daemon created it.
+  const text = await readlink(path).catch(ignoreErrno('ENOENT', 'ENOTDIR', 'EINVAL'))
+  if (text === undefined) return undefined
   const [pid, startTime = ''] = text.split('.')
   const holder = { pid: Number(pid), startTime }
   return identifyProcess(holder.pid)?.startTime === startTime ? holder : undefined

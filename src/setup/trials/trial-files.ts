@@ -14,7 +14,7 @@
  */
 import { stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
-import { hasErrno } from '../../base/errors.ts'
+import { ignoreErrno } from '../../base/errors.ts'
 
 const NAMES = [
   // The attempt's ID and both versions, as JSON.
@@ -60,11 +60,6 @@ export async function isSameFile(first: string, second: string): Promise<boolean
 }
 
 async function identify(path: string): Promise<string | undefined> {
-  try {
-    const { dev, ino } = await stat(path, { bigint: true })
-    return `${dev}:${ino}`
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT', 'ENOTDIR')) return undefined
-    throw error
-  }
+  const stats = await stat(path, { bigint: true }).catch(ignoreErrno('ENOENT', 'ENOTDIR'))
+  return stats && `${stats.dev}:${stats.ino}`
 }

@@ -5,7 +5,7 @@
  */
 import { createHash } from 'node:crypto'
 import * as z from 'zod'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, catching, ignoreCode } from '../../base/errors.ts'
 import { nameList } from '../../base/wording.ts'
 import { bundleId, type AppliedBundle } from '../../store/tables/bundles.ts'
 import type { RepositoryFiles } from '../../store/tables/trust.ts'
@@ -168,20 +168,14 @@ function trustedRoots(
 
 /** Whether `root` is one of `roots`, or their successor. */
 export function isSameChain(roots: readonly string[], root: string): boolean {
-  return unlessRefused(() => extendRoots([root], extendRoots(roots, [root]))) !== undefined
+  return catching(() => extendRoots([root], extendRoots(roots, [root])), ignoreCode()) !== undefined
 }
 
 function verifyAgainst(roots: readonly string[], files: RepositoryFiles): Repository | undefined {
-  return unlessRefused(() => verifyRepository({ ...files, roots: extendRoots(roots, files.roots) }))
-}
-
-function unlessRefused<T>(verify: () => T): T | undefined {
-  try {
-    return verify()
-  } catch (error) {
-    if (!isSwarmError(error)) throw error
-    return undefined
-  }
+  return catching(
+    () => verifyRepository({ ...files, roots: extendRoots(roots, files.roots) }),
+    ignoreCode(),
+  )
 }
 
 /** Names what the swarm would lose. A new root may discard the signatures of a key it removes. */

@@ -84,7 +84,7 @@ export const ps: Command = {
     const display = { noTrunc: args.flag('no-trunc'), nowMs: context.now() }
     const api = new SwarmApi(context.client)
     const [tasks, containers] = await Promise.all([
-      ignoreNotManager(taskRows(api, showAll, display)),
+      taskRows(api, showAll, display).catch(ignoreNotManager),
       api.containers({ all: showAll ? 'true' : undefined }),
     ])
     const isListedAsTask = ({ Labels }: ContainerJson): boolean =>

@@ -1,6 +1,7 @@
 /** Measures containers, for `--size`. */
 import { Semaphore } from '../../../base/semaphore.ts'
-import { ApiError, type ApiClient } from '../../../client/connection.ts'
+import { ignoreStatus } from '../../../client/connection-errors.ts'
+import type { ApiClient } from '../../../client/connection.ts'
 import { sizeText } from '../../output/human.ts'
 import type { Row } from '../../output/table.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
@@ -29,12 +30,8 @@ export function withSizes(client: ApiClient, rows: readonly Row[]): Promise<Row[
 }
 
 async function formatSizes(client: ApiClient, id: string): Promise<string> {
-  try {
-    const { SizeRw: written, SizeRootFs: total = 0 } = await measureContainer(client, id)
-    return written === undefined ? 'N/A' : `${sizeText(written)} (virtual ${sizeText(total)})`
-  } catch (error) {
-    // The task has no container, or its node cannot be reached.
-    if (error instanceof ApiError && [404, 501, 503].includes(error.status)) return 'N/A'
-    throw error
-  }
+  // The task has no container, or its node cannot be reached.
+  const sizes = await measureContainer(client, id).catch(ignoreStatus(404, 501, 503))
+  const { SizeRw: written, SizeRootFs: total = 0 } = sizes ?? {}
+  return written === undefined ? 'N/A' : `${sizeText(written)} (virtual ${sizeText(total)})`
 }

@@ -2,7 +2,7 @@
 import type { NodeJson } from '../../../api/nodes/node-json.ts'
 import { printableLine } from '../../../base/printable.ts'
 import { byName, nameList } from '../../../base/wording.ts'
-import { ApiError } from '../../../client/connection.ts'
+import { ignoreStatus } from '../../../client/connection-errors.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import type { CommandContext } from '../../parser/command.ts'
 
@@ -47,8 +47,9 @@ export class QuorumWatch {
   static async start(context: CommandContext): Promise<QuorumWatch> {
     const watch = new QuorumWatch(context)
     const api = watch.#api
-    watch.#nodes = (await unlessRefused(api.nodes())) ?? []
-    const info = watch.#nodes.length > 1 ? await unlessRefused(api.info()) : undefined
+    // Only a working manager lists the nodes, but `swarm leave` must run anywhere.
+    watch.#nodes = (await api.nodes().catch(ignoreStatus())) ?? []
+    const info = watch.#nodes.length > 1 ? await api.info().catch(ignoreStatus()) : undefined
     watch.#ownId = info?.Swarm.NodeID ?? ''
     watch.#target = info?.Swarm.Cluster?.Spec.Managers ?? 0
     return watch
@@ -59,7 +60,8 @@ export class QuorumWatch {
     if (this.#ownId === '') return
     const before = this.#nodes
     this.#nodes =
-      (await unlessRefused(this.#api.nodes())) ?? before.filter(({ ID }) => ID !== this.#ownId)
+      (await this.#api.nodes().catch(ignoreStatus())) ??
+      before.filter(({ ID }) => ID !== this.#ownId)
     // A lone node has no redundancy to warn about, unless it has just lost it.
     this.#isRelevant ||= this.#nodes.length > 1 || before.filter(isManager).length > 1
   }
@@ -72,16 +74,6 @@ export class QuorumWatch {
     this.#context.console.writeError(
       `The swarm is set to keep ${this.#target} managers, so it will promote candidates if it can.\n`,
     )
-  }
-}
-
-/** Only a working manager lists the nodes, but `swarm leave` must run anywhere. */
-async function unlessRefused<T>(response: Promise<T>): Promise<T | undefined> {
-  try {
-    return await response
-  } catch (error) {
-    if (error instanceof ApiError) return undefined
-    throw error
   }
 }
 

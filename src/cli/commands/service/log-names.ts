@@ -3,7 +3,7 @@
  * the names are looked up the first time that an ID appears.
  */
 import { printableLine } from '../../../base/printable.ts'
-import { ApiError } from '../../../client/connection.ts'
+import { ignoreStatus } from '../../../client/connection-errors.ts'
 import type { SwarmApi } from '../../../client/swarm-api.ts'
 import { shortId } from '../../output/human.ts'
 import type { Arguments } from '../../parser/arguments.ts'
@@ -77,9 +77,9 @@ export class LogNames {
     const resolve = !this.#args.flag('no-resolve')
     // An object that has since been removed is shown by its ID.
     const [task, node, service] = await Promise.all([
-      ignoreNotFound(this.#api.task(taskId)),
-      resolve ? ignoreNotFound(this.#api.node(nodeId)) : undefined,
-      resolve ? ignoreNotFound(this.#api.service(serviceId)) : undefined,
+      this.#api.task(taskId).catch(ignoreStatus(404)),
+      resolve ? this.#api.node(nodeId).catch(ignoreStatus(404)) : undefined,
+      resolve ? this.#api.service(serviceId).catch(ignoreStatus(404)) : undefined,
     ])
     const name = service?.Spec.Name ?? serviceId
     const slot = String(task?.Slot ?? 0)
@@ -89,14 +89,5 @@ export class LogNames {
       Math.max(0, this.#widths.slot - slot.length) +
       Math.max(0, (this.#widths.service ?? 0) - name.length)
     return `${name}.${slot}${suffix}@${node?.Description.Hostname ?? nodeId}${' '.repeat(padding)}`
-  }
-}
-
-export async function ignoreNotFound<T>(response: Promise<T>): Promise<T | undefined> {
-  try {
-    return await response
-  } catch (error) {
-    if (error instanceof ApiError && error.status === 404) return undefined
-    throw error
   }
 }

@@ -2,6 +2,7 @@
  * `skein logs`, `skein service logs` and `skein stack logs` print the log lines that the daemon
  * returns, each prefixed with its task and node.
  */
+import { ignoreStatus } from '../../../client/connection-errors.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError, type Command, type CommandContext } from '../../parser/command.ts'
 import { ApiError } from '../../../client/connection.ts'
@@ -11,7 +12,7 @@ import { SwarmApi, filterQuery, ignoreNotManager } from '../../../client/swarm-a
 import { latestTask } from '../../../api/problems/task-history.ts'
 import type { ServiceJson } from '../../../api/services/service-json.ts'
 import { stackFilters } from '../../../stack/objects.ts'
-import { LogNames, ignoreNotFound, type PrefixWidths } from './log-names.ts'
+import { LogNames, type PrefixWidths } from './log-names.ts'
 
 export const logs: Command = {
   usage: '[OPTIONS] SERVICE|TASK',
@@ -155,10 +156,12 @@ async function findStack(
  */
 async function findTargetOrContainer(api: SwarmApi, reference: string): Promise<Target> {
   const [, service = '', slot = ''] = /^(.+)\.(\w+)$/.exec(reference) ?? []
-  const target = await ignoreNotManager(
-    findTarget(api, reference).catch(async (error: unknown) => {
+  const target = await findTarget(api, reference)
+    .catch(async (error: unknown) => {
       const tasks =
-        slot === '' ? [] : await ignoreNotFound(api.tasks(filterQuery({ service: [service] })))
+        slot === ''
+          ? []
+          : await api.tasks(filterQuery({ service: [service] })).catch(ignoreStatus(404))
       const slotTasks = (tasks ?? []).filter((task) => String(task.Slot ?? task.NodeID) === slot)
       // A standby that has taken over may be older than the task that it replaced.
       const running = slotTasks.filter(
@@ -168,10 +171,10 @@ async function findTargetOrContainer(api: SwarmApi, reference: string): Promise<
       if (last !== undefined) return findTarget(api, last.ID)
       if (error instanceof CommandError) return undefined
       throw error
-    }),
-  )
+    })
+    .catch(ignoreNotManager)
   if (target !== undefined) return target
-  const container = await ignoreNotFound(api.container(reference))
+  const container = await api.container(reference).catch(ignoreStatus(404))
   if (container === undefined) {
     throw new CommandError(`no such service, task or container: ${reference}`)
   }
@@ -184,9 +187,9 @@ async function findTargetOrContainer(api: SwarmApi, reference: string): Promise<
  * @throws CommandError with Docker's message
  */
 async function findTarget(api: SwarmApi, reference: string): Promise<Target> {
-  const service = await ignoreNotFound(api.service(reference))
+  const service = await api.service(reference).catch(ignoreStatus(404))
   if (service !== undefined) return serviceTarget(service)
-  const task = await ignoreNotFound(api.task(reference))
+  const task = await api.task(reference).catch(ignoreStatus(404))
   if (task === undefined) throw new CommandError(`no such task or service: ${reference}`)
   return {
     path: `/tasks/${task.ID}/logs`,

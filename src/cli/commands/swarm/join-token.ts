@@ -1,7 +1,7 @@
 /** `skein swarm join-token`: the tokens of the two roles, and labelled worker tokens. */
 import type { JoinTokenRequest } from '../../../api/swarm/swarm-schema.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
-import { ApiError } from '../../../client/connection.ts'
+import { ignoreStatus } from '../../../client/connection-errors.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import { FULL_ACCESS_GROUP, HIDDEN } from '../../../http/callers.ts'
 import { parsePairs } from '../../flags/service-parts.ts'
@@ -216,11 +216,7 @@ async function rotateToken(context: CommandContext, role: Role, args: Arguments)
 }
 
 async function hasLabelledTokens({ client }: CommandContext): Promise<boolean> {
-  try {
-    return (await client.request('GET /skein/swarm/labelled-tokens')).length > 0
-  } catch (error) {
-    // Daemons of earlier releases do not have the route.
-    if (error instanceof ApiError && [404, 501].includes(error.status)) return false
-    throw error
-  }
+  // Daemons of earlier releases do not have the route.
+  const request = client.request('GET /skein/swarm/labelled-tokens')
+  return ((await request.catch(ignoreStatus(404, 501))) ?? []).length > 0
 }

@@ -62,9 +62,11 @@ function failsCheck({ Problems }: StatusReport): boolean {
 async function deriveReport(api: SwarmApi, nowMs: number): Promise<StatusReport> {
   const { localReport, reportFromObjects } = await import('../../../api/problems/status-report.ts')
   const info = await api.info()
-  const objects = await ignoreNotManager(
-    Promise.all([api.nodes(), api.services({ status: 'true' }), api.tasks()]),
-  )
+  const objects = await Promise.all([
+    api.nodes(),
+    api.services({ status: 'true' }),
+    api.tasks(),
+  ]).catch(ignoreNotManager)
   if (objects === undefined) return localReport(info)
   const [nodes, services, tasks] = objects
   return reportFromObjects(info, { nodes, services, tasks }, nowMs)

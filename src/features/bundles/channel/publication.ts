@@ -9,8 +9,8 @@ import { at } from '../../../base/assert.ts'
 import { syncPath } from '../../../base/durable-file.ts'
 import {
   hasErrno,
+  ignoreCode,
   ignoreErrno,
-  isSwarmError,
   preconditionError,
   type SwarmError,
 } from '../../../base/errors.ts'
@@ -89,9 +89,7 @@ async function maybeDelete(directory: string, index: ChannelIndex, entry: Entry)
   for (const path of bundle.file.paths) await rm(path, { force: true })
 }
 
-function unreadable(error: unknown): undefined {
-  if (!isSwarmError(error, 'NOT_FOUND', 'INVALID_ARGUMENT', 'NEWER_FORMAT')) throw error
-}
+const unreadable = ignoreCode('NOT_FOUND', 'INVALID_ARGUMENT', 'NEWER_FORMAT')
 
 async function describe(bundle: Bundle): Promise<Addition> {
   const parts = await Promise.all(bundle.file.paths.map(async (path) => (await stat(path)).size))

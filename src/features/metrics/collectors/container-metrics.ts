@@ -1,7 +1,7 @@
 /** The containers' resource usage under cAdvisor's names, and their states under Docker's. */
+import { ignoreCode } from '../../../base/errors.ts'
 import { stateOf } from '../../../containers/container-state.ts'
 import type { NodeContainer } from '../../../containers/interfaces.ts'
-import { isSwarmError } from '../../../base/errors.ts'
 import { vethName } from '../../../host/kernel-names.ts'
 import type { ContainerUsage, NetworkUsage } from '../../../runtime/operations/process-session.ts'
 import { cachingCollector, counter, gauge, sample, seconds } from '../../../monitoring/collector.ts'
@@ -37,14 +37,9 @@ function openReader(sources: MetricSources): () => Promise<Reading> {
       const cached = previous.get(container.id)
       const labels = cached?.name === container.name ? cached : new ContainerLabels(container)
       known.set(container.id, labels)
-      try {
-        const usage = await api.operations.usage(container)
-        return { container, labels, usage }
-      } catch (error) {
-        // The container has exited since it was listed.
-        if (isSwarmError(error, 'FAILED_PRECONDITION')) return undefined
-        throw error
-      }
+      // The container has exited since it was listed.
+      const usage = await api.operations.usage(container).catch(ignoreCode('FAILED_PRECONDITION'))
+      return usage && { container, labels, usage }
     })
     const running = (await Promise.all(measuring)).filter((measured) => measured !== undefined)
     const hostTraffic = sources.hostTraffic()

@@ -1,4 +1,5 @@
 /** Parses the daemon's log into entries, so that an allow-list can filter their fields. */
+import { tryParseJson } from '../../../base/json.ts'
 
 type LogEntry = Readonly<Record<string, unknown>>
 
@@ -27,7 +28,8 @@ export function parseLog(text: string): LogEntry[] {
 }
 
 function parseJsonLine(line: string): LogEntry | undefined {
-  const entry = Object(parseOrSkip(line)) as LogEntry
+  // A power cut may have torn the line.
+  const entry = Object(tryParseJson(line)) as LogEntry
   return typeof entry['level'] === 'number' && typeof entry['msg'] === 'string' ? entry : undefined
 }
 
@@ -35,16 +37,7 @@ function parseTextLine(line: string): LogEntry | undefined {
   const [, time, level, msg, rest = ''] = TEXT_LINE.exec(line) ?? []
   if (time === undefined) return undefined
   const details = [...rest.matchAll(TEXT_FIELD)].map(([, key = '', value = '']) => {
-    return [key, value.startsWith('"') ? parseOrSkip(value) : value] as const
+    return [key, value.startsWith('"') ? tryParseJson(value) : value] as const
   })
   return { time, level, msg, ...Object.fromEntries(details) }
-}
-
-/** Returns undefined for text that is not JSON, such as a line that a power cut has torn. */
-function parseOrSkip(text: string): unknown {
-  try {
-    return JSON.parse(text)
-  } catch {
-    return undefined
-  }
 }

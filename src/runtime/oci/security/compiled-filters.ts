@@ -9,7 +9,7 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { BoundedMap } from '../../../base/bounded-map.ts'
-import { hasErrno } from '../../../base/errors.ts'
+import { ignoreErrno } from '../../../base/errors.ts'
 import type { OciRuntime } from '../runtime.ts'
 import type { OciSpec } from '../spec.ts'
 
@@ -39,12 +39,9 @@ export class CompiledFilters {
   async remember(spec: OciSpec, containerId: string): Promise<void> {
     const key = this.#keyOf(spec)
     if (key === undefined) return
-    try {
-      const program = await readFile(join(this.#runtime.stateRoot, containerId, 'seccomp.bpf'))
-      if (program.length > 0) this.#programs.set(key, program.toString('base64'))
-    } catch (error) {
-      if (!hasErrno(error, 'ENOENT')) throw error
-    }
+    const path = join(this.#runtime.stateRoot, containerId, 'seccomp.bpf')
+    const program = await readFile(path, 'base64').catch(ignoreErrno('ENOENT'))
+    if (program) this.#programs.set(key, program)
   }
 
   /** Returns undefined unless crun compiles the spec's program from its filter alone. */
