@@ -12,9 +12,10 @@ import type { StoreView } from '../../store/view.ts'
 import { specsInUse } from '../model/canaries.ts'
 import { serviceMode } from '../model/service-mode.ts'
 import { expressionMatcher, type NodeMatcher } from '../model/constraints.ts'
-import { buildRequirements, fitsOn, type TaskRequirements } from '../scheduler/filters.ts'
+import { fitsOn } from '../scheduler/filters.ts'
 import { NodeUsage } from '../plan/node-usage.ts'
 import { isUnassigned, shouldRun } from '../model/task-state.ts'
+import { buildRequirements, type TaskRequirements } from '../scheduler/requirements.ts'
 
 type Role = Node['spec']['Role']
 
@@ -98,12 +99,8 @@ class OtherNodes {
   }
 
   #usageOf(node: Node): NodeUsage {
-    const known = this.#usages.get(node.id)
-    if (known !== undefined) return known
-    const usage = new NodeUsage(node)
-    for (const task of this.#store.find('tasks', 'nodeId', node.id)) {
-      if (!isUnassigned(task)) usage.add(task)
-    }
+    const usage =
+      this.#usages.get(node.id) ?? NodeUsage.of(node, this.#store.find('tasks', 'nodeId', node.id))
     this.#usages.set(node.id, usage)
     return usage
   }

@@ -6,9 +6,9 @@ import type { Node } from '../../store/tables/nodes.ts'
 import { holdsResources, type Task } from '../../store/tables/tasks.ts'
 import type { Plan } from '../plan/plan.ts'
 import { isPending, isUnassigned } from '../model/task-state.ts'
-import { buildRequirements } from '../scheduler/filters.ts'
 import { NodeUsage } from '../plan/node-usage.ts'
 import { reservedNodeId } from '../scheduler/home.ts'
+import { buildRequirements } from '../scheduler/requirements.ts'
 import { findHome } from '../scheduler/volume-placement.ts'
 
 export interface NodeLoad {

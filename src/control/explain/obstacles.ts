@@ -17,13 +17,14 @@ import {
   type Constraint,
   meetsConstraintExpressions,
 } from '../model/constraints.ts'
-import { rejectingFilters, type TaskRequirements } from '../scheduler/filters.ts'
+import { rejectingFilters } from '../scheduler/filters.ts'
 import { hostPortKeys } from '../plan/node-usage.ts'
+import { remapObstacle } from '../scheduler/node-filters.ts'
+import type { TaskRequirements } from '../scheduler/requirements.ts'
 import { portText, type Change } from './changes.ts'
 import type { NodeLoad } from './node-load.ts'
 import { slotName } from '../../store/task-names.ts'
 import { reservationsOf, totalHeld, type Resource } from './resources.ts'
-import { remapObstacle } from '../scheduler/remap-filter.ts'
 
 /** One reason why a node cannot run a task. */
 export interface Obstacle {

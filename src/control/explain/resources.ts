@@ -5,7 +5,7 @@ import type { GenericResource } from '../../store/specs/generic-resources.ts'
 import type { ResourceSpec } from '../../store/specs/spec.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { TaskRequirements } from '../scheduler/filters.ts'
+import type { TaskRequirements } from '../scheduler/requirements.ts'
 
 type Capacity = NodeDescription['resources']
 

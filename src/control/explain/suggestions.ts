@@ -7,7 +7,7 @@ import { requiredVolumes } from '../../store/specs/compose-mounts.ts'
 import { dataPolicy } from '../../store/specs/data-policy.ts'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { at } from '../../base/assert.ts'
-import { buildRequirements } from '../scheduler/filters.ts'
+import { buildRequirements } from '../scheduler/requirements.ts'
 import { isDirty } from '../state/outdated-tasks.ts'
 import { dataOfService } from '../volumes/slot-data.ts'
 import {

@@ -7,15 +7,11 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { shouldRun } from '../model/task-state.ts'
 import type { Plan } from '../plan/plan.ts'
-import {
-  LOAD_FILTERS,
-  STATIC_FILTERS,
-  buildRequirements,
-  passes,
-  type TaskRequirements,
-} from '../scheduler/filters.ts'
+import { LOAD_FILTERS, passes } from '../scheduler/filters.ts'
 import { NodeUsage } from '../plan/node-usage.ts'
+import { STATIC_FILTERS } from '../scheduler/node-filters.ts'
 import { nodesOfOtherReplicas } from '../scheduler/other-replicas.ts'
+import { buildRequirements, type TaskRequirements } from '../scheduler/requirements.ts'
 import { hasLocalData } from '../volumes/volume-records.ts'
 import { changedLoad, changedSpec, isNodeChange, isServiceChange, type Change } from './changes.ts'
 import { asSeenBy, type Demand } from './demands.ts'

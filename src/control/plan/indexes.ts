@@ -16,7 +16,7 @@ import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { Change, StoreView } from '../../store/view.ts'
 import { isGlobal } from '../model/service-mode.ts'
 import { NodeUsage } from './node-usage.ts'
-import { isPending, isUnassigned, shouldRun } from '../model/task-state.ts'
+import { isPending, shouldRun } from '../model/task-state.ts'
 import { Allocations } from './allocations.ts'
 import { SlotIndex } from '../model/slot-index.ts'
 
@@ -148,10 +148,7 @@ export class Indexes {
       this.allocations.removeNode(nodeId)
       return
     }
-    const usage = new NodeUsage(node)
-    for (const task of this.#store.find('tasks', 'nodeId', nodeId)) {
-      if (!isUnassigned(task)) usage.add(task)
-    }
+    const usage = NodeUsage.of(node, this.#store.find('tasks', 'nodeId', nodeId))
     for (const { address } of this.#store.find('attachments', 'nodeId', nodeId)) {
       const number = parseIpv4(address)
       if (number !== undefined) usage.holdAddress(number)

@@ -9,7 +9,7 @@ import type { Node } from '../../store/tables/nodes.ts'
 import { holdsResources, type Task } from '../../store/tables/tasks.ts'
 import { hostCount, nextAddress } from '../model/subnets.ts'
 import { Counts } from './counts.ts'
-import { shouldRun } from '../model/task-state.ts'
+import { shouldRun, isUnassigned } from '../model/task-state.ts'
 
 /** It has no owner, so it is never written to. */
 const NO_COUNTS = new Counts<never>()
@@ -49,6 +49,13 @@ export class NodeUsage {
     this.recentAddresses = base.recentAddresses
     this.#stopping = base.#stopping
     this.#grants = base.#grants
+  }
+
+  /** Measures the load of those tasks that have been assigned. */
+  static of(node: Node, tasks: readonly Task[]): NodeUsage {
+    const usage = new NodeUsage(node)
+    for (const task of tasks) if (!isUnassigned(task)) usage.add(task)
+    return usage
   }
 
   /**

@@ -30,6 +30,7 @@ import { Allocations } from './allocations.ts'
 import { Indexes } from './indexes.ts'
 import { SlotIndex, slotKeyOf, type SlotKey } from '../model/slot-index.ts'
 import { isPending, isUnassigned, withoutStandbys } from '../model/task-state.ts'
+import { Observations } from './observations.ts'
 import type { Timer } from './worklist.ts'
 
 /** Upper bound on the size of an action that only sets a desired state or removes an object. */
@@ -48,10 +49,7 @@ interface PlanContext {
   /** Whether the leader can reach the node right now. */
   readonly hasContact?: (nodeId: string) => boolean
   /** Only the leader has these. */
-  readonly observations?: {
-    firstSeenMs(taskId: string): number
-    nodeStateSinceMs(nodeId: string): number
-  }
+  readonly observations?: Observations
 }
 
 /** The leases that nodes may be holding (`leases/lease-granter.ts`). */
@@ -75,6 +73,8 @@ const NOT_STORED = Number.MAX_SAFE_INTEGER
 export class Plan {
   readonly store: StoreView
   readonly context: PlanContext
+  /** Empty unless this is the leader's plan. */
+  readonly observations: Observations
   /** The indexes of the store, without this plan's changes. */
   readonly indexes: Indexes
   /** The allocations, with this plan's changes. */
@@ -85,6 +85,9 @@ export class Plan {
   readonly watchers = { nodes: new Set<string>(), load: new Set<string>() }
   /** The names of the rules that have decided a slot in this plan. */
   readonly rules = new Set<string>()
+  /** Service, node or network ID → why it, or one of its objects, can never be stored. */
+  readonly unstorable = new Map<string, string>()
+  readonly timers: Timer[] = []
   readonly #decryptor: TaskDecryptor | undefined
   readonly #overlay: Overlay
   readonly #slots: SlotIndex
@@ -95,11 +98,6 @@ export class Plan {
   #overflows = 0
   /** Message → the last status built with it. */
   readonly #statuses = new Map<string, TaskStatus>()
-  /**
-   * Service, node or network ID → the reason why it, or one of its objects, can never be stored.
-   */
-  readonly #unstorable = new Map<string, string>()
-  readonly #timers: Timer[] = []
 
   /** Building `indexes` reads the whole store, so the leader passes those that it maintains. */
   constructor(
@@ -115,6 +113,7 @@ export class Plan {
     this.#decryptor = decryptor
     this.store = store
     this.context = context
+    this.observations = context.observations ?? new Observations(context.nowMs)
   }
 
   /** The slots, with this plan's changes. Read it again after each write. */
@@ -133,14 +132,6 @@ export class Plan {
   /** Number of changes that did not fit. */
   get overflows(): number {
     return this.#overflows
-  }
-
-  get unstorable(): ReadonlyMap<string, string> {
-    return this.#unstorable
-  }
-
-  get timers(): readonly Timer[] {
-    return this.#timers
   }
 
   /** Runs `step` and returns whether all of its changes fitted. */
@@ -226,12 +217,12 @@ export class Plan {
 
   /** Plans the service, and optionally one slot, again at `atMs`, even if nothing is committed. */
   requeueAt(serviceId: string, atMs: number, key?: SlotKey): void {
-    this.#timers.push({ serviceId, slotKey: key, atMs })
+    this.timers.push({ serviceId, slotKey: key, atMs })
   }
 
   /** Plans the task's slot again at `atMs`, even if nothing is committed. */
   requeueSlotAt(task: Task, atMs: number): void {
-    this.#timers.push({ serviceId: task.serviceId, slotKey: slotKeyOf(task), atMs })
+    this.timers.push({ serviceId: task.serviceId, slotKey: slotKeyOf(task), atMs })
   }
 
   /** Plans the service as a whole again after the next change of any node. */
@@ -349,7 +340,7 @@ export class Plan {
     const bytes = estimateBytes(object)
     const problem = sizeProblem(bytes)
     if (problem === undefined) return bytes
-    this.#unstorable.set('serviceId' in object ? object.serviceId : object.id, problem)
+    this.unstorable.set('serviceId' in object ? object.serviceId : object.id, problem)
     return undefined
   }
 

@@ -7,12 +7,13 @@
  * `manager/orchestrator/constraintenforcer/constraint_enforcer.go`.
  */
 import { FreeResources } from '../../store/specs/generic-resources.ts'
+import type { TaskSpec } from '../../store/specs/spec.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { holdsResources, type Task } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import { slotKeyOf } from '../model/slot-index.ts'
-import type { Observations } from '../plan/observations.ts'
 import { isOnTrial, promotedService, serviceOnNode } from '../model/canaries.ts'
+import { canReserve } from '../scheduler/filters.ts'
 import { isDirty } from '../state/outdated-tasks.ts'
 import { isJob } from '../model/service-mode.ts'
 import { isInProgress, isPaused } from '../plan/update-progress.ts'
@@ -20,12 +21,13 @@ import type { Plan } from '../plan/plan.ts'
 import { chooseSlot } from '../slot/apply.ts'
 import type { ChoiceOf } from '../slot/decision.ts'
 import { isStandby, isUnassigned, shouldRun } from '../model/task-state.ts'
-import { meetsConstraintExpressions } from '../model/constraints.ts'
+import { meetsPlacement } from '../model/constraints.ts'
 import { isLeaving } from '../scheduler/handover-placement.ts'
 import { reservationOf, sharesResources } from '../plan/node-usage.ts'
 
 /** Returns false if the plan is full. The tasks of a removed service are stopped anyway. */
-export function enforceConstraints(plan: Plan, observations: Observations, node: Node): boolean {
+export function enforceConstraints(plan: Plan, node: Node): boolean {
+  const { observations } = plan
   return findEvictions(plan, node).every((choice) => {
     const service = plan.get('services', choice.task.serviceId)
     return !service || chooseSlot({ plan, service, observations }, slotKeyOf(choice.task), choice)
@@ -34,42 +36,29 @@ export function enforceConstraints(plan: Plan, observations: Observations, node:
 
 function findEvictions(plan: Plan, node: Node): ChoiceOf<'evict'>[] {
   if (node.spec.Availability !== 'active' || node.status.state === 'down') return []
-  const evictions: ChoiceOf<'evict'>[] = []
   const total = node.description.resources
-  const reservedTotal = { nanoCpus: 0, memoryBytes: 0 }
+  const kept = { nanoCpus: 0, memoryBytes: 0 }
   const free = new FreeResources(total.generic)
-  for (const task of plan.tasksOfNode(node.id)) {
-    if (!shouldRun(task) || isUnassigned(task) || isStandby(task)) continue
+  return plan.tasksOfNode(node.id).flatMap((task): ChoiceOf<'evict'>[] => {
+    if (!shouldRun(task) || isUnassigned(task) || isStandby(task)) return []
+    if (
+      !meetsPlacement(enforcedTemplate(plan, task, node), node) &&
+      !isLeftToUpdate(plan, task, node)
+    )
+      return [{ type: 'evict', task, reason: 'assigned node no longer meets constraints' }]
     const { nanoCpus, memoryBytes } = reservationOf(task)
     const generic = sharesResources(task) ? [] : (task.genericResources ?? [])
-    if (isExcluded(plan, task, node)) {
-      evictions.push({ type: 'evict', task, reason: 'assigned node no longer meets constraints' })
-    } else if (
-      exceeds(reservedTotal.nanoCpus, nanoCpus, total.nanoCpus) ||
-      exceeds(reservedTotal.memoryBytes, memoryBytes, total.memoryBytes) ||
-      !free.has(generic)
-    ) {
-      evictions.push({
-        type: 'evict',
-        task,
-        reason: 'assigned node no longer has enough resources',
-      })
-    } else {
-      reservedTotal.nanoCpus += nanoCpus
-      reservedTotal.memoryBytes += memoryBytes
-      free.take(generic)
-    }
-  }
-  return evictions
-}
-
-function exceeds(reservedTotal: number, requested: number, total: number): boolean {
-  return requested > 0 && reservedTotal + requested > total
-}
-
-function isExcluded(plan: Plan, task: Task, node: Node): boolean {
-  if (meetsConstraintExpressions(constraintsOf(plan, task, node), node)) return false
-  return !isLeftToUpdate(plan, task, node)
+    const fits =
+      canReserve(kept.nanoCpus, nanoCpus, total.nanoCpus) &&
+      canReserve(kept.memoryBytes, memoryBytes, total.memoryBytes) &&
+      free.has(generic)
+    if (!fits)
+      return [{ type: 'evict', task, reason: 'assigned node no longer has enough resources' }]
+    kept.nanoCpus += nanoCpus
+    kept.memoryBytes += memoryBytes
+    free.take(generic)
+    return []
+  })
 }
 
 /**
@@ -79,10 +68,9 @@ function isExcluded(plan: Plan, task: Task, node: Node): boolean {
 function isLeftToUpdate(plan: Plan, task: Task, node: Node): boolean {
   const service = plan.get('services', task.serviceId)
   if (service === undefined || isJob(service.spec)) return false
-  if (!meetsConstraintExpressions(task.spec.Placement?.Constraints, node)) return false
+  if (!meetsPlacement(task.spec, node)) return false
   if (service.specVersion > node.meta.version) return true
-  if (!meetsConstraintExpressions(service.previousSpec?.TaskTemplate.Placement?.Constraints, node))
-    return false
+  if (!meetsPlacement(service.previousSpec?.TaskTemplate, node)) return false
   const { state } = service.updateStatus ?? {}
   // An update has no status until it has been planned for the first time.
   const isNew = !isAllocated(service) || service.meta.version > node.meta.version
@@ -93,14 +81,14 @@ function isLeftToUpdate(plan: Plan, task: Task, node: Node): boolean {
  * New constraints do not evict a task whose successor is already being prepared elsewhere, or may
  * be waiting for the standby's node.
  */
-function constraintsOf(plan: Plan, task: Task, node: Node): readonly string[] | undefined {
+function enforcedTemplate(plan: Plan, task: Task, node: Node): TaskSpec {
   const { live = [], standbys = [] } = plan.slots.get(task.serviceId, task.slot) ?? {}
   if ((standbys.some(holdsResources) && live.some(isUnassigned)) || isLeaving(plan, task))
-    return task.spec.Placement?.Constraints
+    return task.spec
   const service = plan.get('services', task.serviceId)
-  if (service === undefined) return task.spec.Placement?.Constraints
+  if (service === undefined) return task.spec
   // An evicted task of the promoted spec could be replaced on the same node, again and again.
   const isOld = service.canary && !isOnTrial(service, task) && isDirty(plan, service, task)
   const { spec } = isOld ? promotedService(service) : serviceOnNode(service, node)
-  return spec.TaskTemplate.Placement?.Constraints
+  return spec.TaskTemplate
 }

@@ -15,7 +15,7 @@ import type { Logger } from '../../base/log.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { Commit } from '../../store/view.ts'
-import type { FailureCounts } from '../plan/observations.ts'
+import { LeaseGranter } from '../leases/lease-granter.ts'
 import { Planner, type PlannerComponents, type PlannerOptions } from './planner.ts'
 
 /** Debounce delay before a pass. It batches commits, because agents report in bursts. */
@@ -35,12 +35,11 @@ export interface ControlComponents extends PlannerComponents {
   readonly log: Logger
 }
 
-export type ControlOptions = PlannerOptions
-
 /** Plans and proposes changes from construction until `stop` is called. */
 export class ControlLoop {
+  readonly leases: LeaseGranter
+  readonly planner: Planner
   readonly #components: ControlComponents
-  readonly #planner: Planner
   readonly #abort = new AbortController()
   readonly #unsubscribe: () => void
   readonly #done: Promise<void>
@@ -57,9 +56,10 @@ export class ControlLoop {
   #wakeUp: (() => void) | undefined
   #failures = 0
 
-  constructor(components: ControlComponents, options: ControlOptions) {
+  constructor(components: ControlComponents, options: PlannerOptions) {
     this.#components = components
-    this.#planner = new Planner(components, options)
+    this.leases = new LeaseGranter(components)
+    this.planner = new Planner({ ...components, leases: this.leases }, options)
     this.#unsubscribe = components.store.onCommit((commit) => this.#onCommit(commit))
     this.#done = this.#run()
     // A bug in a planner must crash the process instead of leaving a leader that does nothing.
@@ -71,17 +71,10 @@ export class ControlLoop {
     })
   }
 
-  get planner(): Planner {
-    return this.#planner
-  }
-
-  failureCounts(): FailureCounts {
-    return this.#planner.observations.failureCounts(this.#components.clock.monotonicMs())
-  }
-
   async stop(): Promise<void> {
     this.#unsubscribe()
-    this.#planner.close()
+    this.leases.close()
+    this.planner.close()
     this.#abort.abort(new Error('leadership ended'))
     this.#wakeUp?.()
     await this.#done
@@ -92,7 +85,7 @@ export class ControlLoop {
     for (;;) {
       await this.#waitForWork()
       if (signal.aborted) return
-      const pass = this.#planner.plan()
+      const pass = this.planner.plan()
       for (const [id, reason] of pass.unstorable) this.#logUnstorable(id, reason)
       if (pass.rules.size > 0) this.#components.log.debug({ rules: [...pass.rules] }, 'decided')
       const applied = pass.actions.length === 0 || (await this.#propose(pass.actions))
@@ -108,17 +101,17 @@ export class ControlLoop {
    * last case it waits slightly longer to batch related changes.
    */
   async #waitForWork(): Promise<void> {
-    if (!this.#planner.hasWork) await this.#sleep(this.#idleMs(), true)
-    if (this.#abort.signal.aborted || !this.#planner.hasWork) return
+    if (!this.planner.hasWork) await this.#sleep(this.#idleMs(), true)
+    if (this.#abort.signal.aborted || !this.planner.hasWork) return
     await this.#sleep(this.#failures === 0 ? DEBOUNCE_MS : this.#retryMs(), false)
   }
 
   #idleMs(): number {
     const nowMs = this.#components.clock.monotonicMs()
     const checkMs = this.#isQuiet
-      ? Math.max(NODE_CHECK_MS, this.#planner.nodeCheckIntervalMs)
+      ? Math.max(NODE_CHECK_MS, this.planner.nodeCheckIntervalMs)
       : NODE_CHECK_MS
-    return Math.max(0, Math.min(checkMs, this.#planner.nextWakeMs - nowMs))
+    return Math.max(0, Math.min(checkMs, this.planner.nextWakeMs - nowMs))
   }
 
   #retryMs(): number {
@@ -171,7 +164,7 @@ export class ControlLoop {
       for (const { id, after } of commit.changes)
         if (after === undefined) this.#unstorable.delete(id)
     }
-    const shouldWake = this.#planner.hasWork || this.#isQuiet
+    const shouldWake = this.planner.hasWork || this.#isQuiet
     this.#hasNewCommits = true
     this.#isQuiet = false
     if (shouldWake) this.#wakeUp?.()

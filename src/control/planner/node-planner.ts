@@ -267,10 +267,8 @@ export class NodePlanner {
   /** Returns how long the node has been unreachable. A new leader starts counting from zero. */
   #unreachableMs(nodeId: string, nowMs: number): number {
     if (nodeId === this.#selfId) return 0
-    const lastSeenMs = this.#reachability.lastReachableMs(nodeId)
-    const sinceMs = this.#firstSeenMs.get(nodeId) ?? nowMs
-    if (lastSeenMs === undefined) return nowMs - sinceMs
-    return nowMs - Math.max(lastSeenMs, sinceMs)
+    const lastSeenMs = this.#reachability.lastReachableMs(nodeId) ?? -Infinity
+    return nowMs - Math.max(lastSeenMs, this.#firstSeenMs.get(nodeId) ?? nowMs)
   }
 }
 

@@ -105,11 +105,8 @@ export class Planner {
     this.#nodes = new NodePlanner(components.reachability, { selfId: options.nodeId })
     this.#moves = new MovePlanner(components.store)
     this.#reports = new ReportPlanner(components.store)
-    this.#scheduler = new Scheduler(this.observations, this.#limits)
-    this.#standbys = new StandbyPlanner(
-      { worklist: this.#worklist, observations: this.observations },
-      this.#limits,
-    )
+    this.#scheduler = new Scheduler(this.#limits)
+    this.#standbys = new StandbyPlanner(this.#worklist, this.#limits)
     this.#unsubscribe = components.store.onCommit((commit) => this.#onCommit(commit))
     this.#indexes = new Indexes(components.store)
     this.#markEverything()
@@ -207,7 +204,7 @@ export class Planner {
     reapNetworks(plan)
     for (const nodeId of nodeIds) {
       const node = plan.get('nodes', nodeId)
-      if (!node || enforceConstraints(plan, this.observations, node)) nodes.delete(nodeId)
+      if (!node || enforceConstraints(plan, node)) nodes.delete(nodeId)
     }
   }
 

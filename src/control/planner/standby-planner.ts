@@ -6,13 +6,12 @@
 import { at } from '../../base/assert.ts'
 import { slotKey, type Task } from '../../store/tables/tasks.ts'
 import type { Change } from '../../store/view.ts'
+import { usagesFor } from '../plan/measure-node.ts'
 import { serviceOfPair } from '../state/slot-spec.ts'
 import { allowedStandbyDelayMs } from '../volumes/standby-rules.ts'
 import type { Indexes } from '../plan/indexes.ts'
 import type { Slot } from '../model/slot-index.ts'
-import type { Observations } from '../plan/observations.ts'
 import type { Plan } from '../plan/plan.ts'
-import { usagesFor } from '../scheduler/site-filters.ts'
 import { applyToSlot, applyRule } from '../slot/apply.ts'
 import { firstStep } from '../slot/decide.ts'
 import { PairFacts, newStandby, type StandbyContext } from '../slot/pair-facts.ts'
@@ -26,13 +25,8 @@ import { StandbyPlacement } from '../scheduler/standby-placement.ts'
 
 type SlotId = Pick<Task, 'serviceId' | 'slot'>
 
-interface Components {
-  readonly worklist: Worklist
-  readonly observations: Observations
-}
-
 export class StandbyPlanner {
-  readonly #components: Components
+  readonly #worklist: Worklist
   readonly #rankedNodesMax: number
   /** The slots whose standbys may need attention, by `slotKey`. */
   readonly #due = new Map<string, SlotId>()
@@ -41,8 +35,8 @@ export class StandbyPlanner {
   #mayHaveDemands = false
   #rankedNodes = 0
 
-  constructor(components: Components, limits: { readonly rankedNodes: number }) {
-    this.#components = components
+  constructor(worklist: Worklist, limits: { readonly rankedNodes: number }) {
+    this.#worklist = worklist
     this.#rankedNodesMax = limits.rankedNodes
   }
 
@@ -53,7 +47,7 @@ export class StandbyPlanner {
   onChange({ table, before, after }: Change, indexes: Indexes): void {
     // The constraints were not enforced on the task while it was a standby.
     if (table === 'tasks' && before?.standby && !after?.standby)
-      this.#components.worklist.nodes.add(before.nodeId)
+      this.#worklist.nodes.add(before.nodeId)
     if (indexes.standbys.size + this.#waiting.size === 0) return
     if (table === 'tasks' && before && isReleased(before, after)) this.#onRelease(before, indexes)
     const isRelevant =
@@ -68,19 +62,18 @@ export class StandbyPlanner {
 
   /** Returns whether it has changed anything. The rest of the pass must then be left out. */
   follow(plan: Plan): boolean {
-    const { worklist, observations } = this.#components
     const { standbyServices, standbys } = plan.indexes
     if (standbyServices.size + standbys.size === 0) return false
     for (const nodeId of plan.changedIds('nodes')) this.onNode(nodeId, plan.indexes)
     for (const serviceId of new Set([...standbyServices, ...standbys.groups()])) {
       const service = plan.get('services', serviceId)
-      for (const slot of worklist.slotsOf(serviceId)) {
+      for (const slot of this.#worklist.slotsOf(serviceId)) {
         if (service === undefined || typeof slot !== 'number') continue
         const id = { serviceId, slot }
         this.#due.set(slotKey(id), id)
         const paired = pairedSlot(plan, id)
         if (paired === undefined) continue
-        const context = { plan, service, observations }
+        const context = { plan, service, observations: plan.observations }
         applyToSlot(context, slot, firstStep(TAKEOVER_RULES, new TakeoverFacts(context, paired)))
       }
     }
@@ -90,7 +83,7 @@ export class StandbyPlanner {
   /** A primary's node may have no task left that would mark the slot. */
   onNode(nodeId: string, { standbysByPartner }: Indexes): void {
     for (const { serviceId, slot } of standbysByPartner.members(nodeId))
-      this.#components.worklist.markSlot(serviceId, slot)
+      this.#worklist.markSlot(serviceId, slot)
   }
 
   maintain(plan: Plan): void {
@@ -100,7 +93,7 @@ export class StandbyPlanner {
     this.#rankedNodes = 0
     for (const [key, id] of this.#due) {
       if (plan.truncated || this.#rankedNodes >= this.#rankedNodesMax) return
-      if (this.#components.worklist.isMarked(id.serviceId)) continue
+      if (this.#worklist.isMarked(id.serviceId)) continue
       this.#waiting.delete(key)
       const slot = plan.slots.get(id.serviceId, id.slot)
       const context = slot && (contexts.get(id.serviceId) ?? this.#context(plan, slot, demands))
@@ -112,7 +105,7 @@ export class StandbyPlanner {
     this.#mayHaveDemands = plan.truncated
   }
 
-  /** A drained primary hands over once the other users of its volumes have stopped. */
+  /** A drained primary yields to its standby once the other users of its volumes have stopped. */
   #onRelease({ nodeId, spec }: Task, indexes: Indexes): void {
     if (spec.ContainerSpec.Mounts !== undefined) this.onNode(nodeId, indexes)
   }
@@ -139,7 +132,7 @@ export class StandbyPlanner {
     const stored = plan.get('services', task.serviceId)
     if (stored === undefined) return undefined
     const service = serviceOfPair(plan, stored, slot)
-    const context = { plan, service, observations: this.#components.observations }
+    const context = { plan, service, observations: plan.observations }
     const TaskTemplate = plan.decrypted({ ...task, spec: service.spec.TaskTemplate }).spec
     const delayMs = allowedStandbyDelayMs(plan.store, { ...service.spec, TaskTemplate })
     const findNode = (primary: Task): string | undefined => {

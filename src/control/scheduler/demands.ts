@@ -6,16 +6,12 @@ import { isAllocated } from '../allocator/endpoints.ts'
 import { nodesOfTasks } from '../state/late-slots.ts'
 import type { Plan } from '../plan/plan.ts'
 import { returnWait } from '../volumes/returning-nodes.ts'
-import {
-  LOAD_FILTERS,
-  STATIC_FILTERS,
-  buildRequirements,
-  passes,
-  type TaskRequirements,
-} from './filters.ts'
+import { LOAD_FILTERS, passes } from './filters.ts'
 import { measureNode } from '../plan/measure-node.ts'
 import { NodeUsage } from '../plan/node-usage.ts'
 import { isStandby, shouldRun } from '../model/task-state.ts'
+import { STATIC_FILTERS } from './node-filters.ts'
+import { buildRequirements, type TaskRequirements } from './requirements.ts'
 import { findHome, mustMove } from './volume-placement.ts'
 import { pairedSlot } from '../state/pair-state.ts'
 import { isAtSite } from '../model/site-slots.ts'

@@ -9,21 +9,16 @@ import { sourceOfSlot } from '../state/slot-spec.ts'
 import { buildTask } from '../state/slots.ts'
 import type { Plan } from '../plan/plan.ts'
 import { propertyReader } from '../model/constraints.ts'
-import {
-  LOAD_FILTERS,
-  STATIC_FILTERS,
-  buildRequirements,
-  explainNoSuitableNode,
-  passes,
-  type TaskRequirements,
-} from './filters.ts'
+import { LOAD_FILTERS, explainNoSuitableNode, passes } from './filters.ts'
 import { NodeUsage } from '../plan/node-usage.ts'
+import { STATIC_FILTERS } from './node-filters.ts'
 import { rankNodes } from './ranking.ts'
 import { isUnassigned } from '../model/task-state.ts'
 import { completeCopies } from '../volumes/copy-records.ts'
 import { overlaps, ownersOf, usersOf, volumesOf } from '../model/shared-volumes.ts'
 import { formatVolumes } from '../model/task-volumes.ts'
 import { isAtSite } from '../model/site-slots.ts'
+import { buildRequirements, type TaskRequirements } from './requirements.ts'
 
 interface Member {
   readonly requirements: TaskRequirements

@@ -6,12 +6,11 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { withTaskAddresses } from '../allocator/networks.ts'
 import type { Plan } from '../plan/plan.ts'
+import { type TaskRequirements, buildRequirements } from './requirements.ts'
 import { findHome } from './volume-placement.ts'
-import { LOAD_FILTERS, buildRequirements, fitsOn, passes } from './filters.ts'
-import type { TaskRequirements } from './filters.ts'
-import { measureNode } from '../plan/measure-node.ts'
+import { LOAD_FILTERS, fitsOn, passes } from './filters.ts'
+import { measureNode, usagesFor } from '../plan/measure-node.ts'
 import type { NodeUsage } from '../plan/node-usage.ts'
-import { usagesFor } from './site-filters.ts'
 
 /** Checks the tasks of one service against one state of the plan. */
 export class FitCheck {

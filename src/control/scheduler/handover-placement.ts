@@ -10,8 +10,9 @@ import { slotKeyOf } from '../model/slot-index.ts'
 import { isUnassigned, shouldRun, withoutStandbys } from '../model/task-state.ts'
 import { NodeUsage } from '../plan/node-usage.ts'
 import type { Plan } from '../plan/plan.ts'
-import { fitsOn, type TaskRequirements } from './filters.ts'
+import { fitsOn } from './filters.ts'
 import type { Ranking } from './ranking.ts'
+import type { TaskRequirements } from './requirements.ts'
 
 /** Returns the tasks that will have ended by the time the pending `task` starts. */
 export function replacedTasks(plan: Plan, task: Task): readonly Task[] {
@@ -59,9 +60,9 @@ export function preferSameNode(
     .find('tasks', 'nodeId', usage.node.id)
     .filter((other) => other.serviceId === task.serviceId && isLeaving(plan, other))
   ranking.update(usageWithout(plan, own, leaving))
-  const shouldMove = ranking.spreadsBetter(best.node.id, usage.node.id)
+  const shouldLeave = ranking.spreadsBetter(best.node.id, usage.node.id)
   ranking.update(usage)
-  return shouldMove ? best : own
+  return shouldLeave ? best : own
 }
 
 /** Whether the task's successor is being prepared on another node. */

@@ -6,18 +6,13 @@ import type { Task } from '../../store/tables/tasks.ts'
 import { hasStopped } from '../model/node-condition.ts'
 import { updateSettings } from '../model/update-settings.ts'
 import type { Plan } from '../plan/plan.ts'
-import { devices } from './device-filters.ts'
-import {
-  LOAD_FILTERS,
-  buildRequirements,
-  disk,
-  rejectingFilters,
-  rejectionReason,
-} from './filters.ts'
+import { LOAD_FILTERS, rejectingFilters, rejectionReason } from './filters.ts'
 import { measureNode } from '../plan/measure-node.ts'
 import { pairedSlot } from '../state/pair-state.ts'
 import { isStandby, shouldRun } from '../model/task-state.ts'
 import { formatVolumes } from '../model/task-volumes.ts'
+import { disk, devices } from './node-filters.ts'
+import { buildRequirements } from './requirements.ts'
 
 export const STILL_STOPPING = 'a previous task is still stopping'
 

@@ -5,7 +5,8 @@
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Allocations } from '../plan/allocations.ts'
 import { isPending, isReleased } from '../model/task-state.ts'
-import { fitsOn, type TaskRequirements } from './filters.ts'
+import { fitsOn } from './filters.ts'
+import type { TaskRequirements } from './requirements.ts'
 
 /**
  * A change in load that does not help a task can still change the reason why it is pending. The

@@ -1,13 +1,13 @@
 /** Writes the scheduler's decisions into a plan: an assignment, or the reason for waiting. */
-import { formatIpv4 } from '../../base/ipv4.ts'
+import { formatIpv4, parseIpv4 } from '../../base/ipv4.ts'
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { ROLLOUT_ID } from '../../store/tables/release-rollout.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { usesHostOrNone, withTaskAddresses } from '../allocator/networks.ts'
+import { usagesFor } from '../plan/measure-node.ts'
 import type { NodeUsage } from '../plan/node-usage.ts'
-import type { Observations } from '../plan/observations.ts'
 import type { Plan, Writable } from '../plan/plan.ts'
 import { pairedSlot } from '../state/pair-state.ts'
 import { hostnameOf } from '../volumes/move-text.ts'
@@ -24,14 +24,7 @@ import {
   hasLocalData,
   locationOf,
 } from '../volumes/volume-records.ts'
-import {
-  LOAD_FILTERS,
-  buildRequirements,
-  explainNoSuitableNode,
-  fitsOn,
-  passes,
-  type TaskRequirements,
-} from './filters.ts'
+import { LOAD_FILTERS, explainNoSuitableNode, fitsOn, passes } from './filters.ts'
 import {
   preferSameNode,
   usageFor,
@@ -42,7 +35,7 @@ import { isHomeReady, reservedNodeId, waitingReason } from './home.ts'
 import { nodesOfOtherReplicas } from './other-replicas.ts'
 import type { Wait } from './pending-queue.ts'
 import type { Ranking } from './ranking.ts'
-import { usagesFor } from './site-filters.ts'
+import { buildRequirements, type TaskRequirements } from './requirements.ts'
 import { mayReadNodeLabels } from './template-labels.ts'
 import { findHome } from './volume-placement.ts'
 
@@ -63,15 +56,13 @@ interface Group {
  */
 export class Placement {
   readonly plan: Plan
-  readonly #observations: Observations
   /** Tasks that will be assigned to their home (`nodeId`) once other tasks have stopped there. */
   readonly #awaitingHome: Task[] = []
   /** Listed on first use. */
   #returningNodes: readonly Node[] | undefined
 
-  constructor(plan: Plan, observations: Observations) {
+  constructor(plan: Plan) {
     this.plan = plan
-    this.#observations = observations
   }
 
   /** Assigns the tasks that have a home, or leaves them pending, and returns the other tasks. */
@@ -252,8 +243,7 @@ export class Placement {
   /** Assigns the task to the node. Returns false if the plan is full. */
   #assign(group: Omit<Group, 'tasks'>, task: Task, usage: NodeUsage): boolean {
     const { plan } = this
-    const address = this.#addressOn(group.service, usage)
-    const assigned = this.assigned(group, task, usage, address)
+    const assigned = assignedTask(plan, group, task, usage)
     if (typeof assigned === 'string') {
       group.wait.release = true
       return this.#markPending(task, assigned)
@@ -261,36 +251,32 @@ export class Placement {
     if (hasLocalData(plan, task) && !maybeRecordFound(plan, task)) return false
     const written = awaitsHandover(task) ? withSharedResources(plan, assigned) : assigned
     if (!plan.maybePut('tasks', written)) return false
-    if (address !== undefined) this.#observations.recordAddress(assigned.nodeId, address)
+    const address = parseIpv4(assigned.address ?? '')
+    if (address !== undefined) plan.observations.recordAddress(assigned.nodeId, address)
     return true
   }
+}
 
-  /** Returns the task as it would be on the node, or the reason why it gets no address. */
-  assigned(
-    group: Omit<Group, 'tasks' | 'wait'>,
-    task: Task,
-    usage: NodeUsage,
-    address = this.#addressOn(group.service, usage),
-  ): Task | string {
-    const { plan } = this
-    const { ports = NONE, networks: attachments = NONE } = group.service.endpoint ?? {}
-    const { resources } = group.requirements
-    const nodeId = usage.node.id
-    const networks = attachments.length === 0 ? NONE : withTaskAddresses(plan, attachments)
-    if (typeof networks === 'string') return networks
-    const status = plan.status('assigned', 'scheduler assigned task to node')
-    const assigned: Writable<Task> = { ...task, nodeId, ports, status }
-    if (networks.length > 0) assigned.networks = networks
-    if (resources.length > 0) assigned.genericResources = usage.free.grant(resources) ?? []
-    if (mayReadNodeLabels(plan, task)) assigned.nodeLabels = usage.node.spec.Labels ?? {}
-    if (address !== undefined) assigned.address = formatIpv4(address)
-    return assigned
-  }
-
-  #addressOn({ endpoint }: Service, usage: NodeUsage): number | undefined {
-    if (endpoint?.networks !== undefined && usesHostOrNone(endpoint.networks)) return undefined
-    return usage.freeAddress(this.#observations.lastAddress(usage.node.id))
-  }
+/** Returns the task as it would be on the node, or the reason why it gets no address. */
+export function assignedTask(
+  plan: Plan,
+  { service, requirements }: Omit<Group, 'tasks' | 'wait'>,
+  task: Task,
+  usage: NodeUsage,
+): Task | string {
+  const { ports = NONE, networks: attachments = NONE } = service.endpoint ?? {}
+  const { resources } = requirements
+  const networks = attachments.length === 0 ? NONE : withTaskAddresses(plan, attachments)
+  if (typeof networks === 'string') return networks
+  const status = plan.status('assigned', 'scheduler assigned task to node')
+  const assigned: Writable<Task> = { ...task, nodeId: usage.node.id, ports, status }
+  if (networks.length > 0) assigned.networks = networks
+  if (resources.length > 0) assigned.genericResources = usage.free.grant(resources) ?? []
+  if (mayReadNodeLabels(plan, task)) assigned.nodeLabels = usage.node.spec.Labels ?? {}
+  if (usesHostOrNone(attachments)) return assigned
+  const address = usage.freeAddress(plan.observations.lastAddress(usage.node.id))
+  if (address !== undefined) assigned.address = formatIpv4(address)
+  return assigned
 }
 
 function upgradingNodeId({ store }: Plan): string | undefined {

@@ -4,11 +4,10 @@
  */
 import type { Service } from '../../store/tables/services.ts'
 import type { Allocations } from '../plan/allocations.ts'
-import type { Observations } from '../plan/observations.ts'
+import { usagesFor } from '../plan/measure-node.ts'
 import type { Plan } from '../plan/plan.ts'
-import type { TaskRequirements } from './filters.ts'
-import { Ranking } from './ranking.ts'
-import { usagesFor } from './site-filters.ts'
+import { Ranking, emptyRanking } from './ranking.ts'
+import type { TaskRequirements } from './requirements.ts'
 
 interface Cached {
   /** The service and the spec versions that the ranking is for. */
@@ -29,7 +28,6 @@ function refresh(ranking: Ranking, nodeIds: readonly string[], allocations: Allo
 }
 
 export class RankingCache {
-  readonly #observations: Observations
   readonly #nodesMax: number
   #cached: Cached | undefined
   /** Number of nodes that the current pass has added to rankings. */
@@ -37,9 +35,8 @@ export class RankingCache {
   /** ID of the last service that received a ranking in the current pass. */
   #servedId: string | undefined
 
-  constructor(observations: Observations, options: { readonly nodesMax: number }) {
-    this.#observations = observations
-    this.#nodesMax = options.nodesMax
+  constructor(nodesMax: number) {
+    this.#nodesMax = nodesMax
   }
 
   /** Whether a ranking has been started and needs another pass. */
@@ -66,7 +63,9 @@ export class RankingCache {
     if (this.#cached?.key !== key) {
       const isTooLate = this.#nodesRanked > 0 && plan.allocations.nodeCount > budget
       if (this.#isUnfinished || isTooLate) return undefined
-      this.#cached = this.#start(plan, key, requirements)
+      const nodeIds = [...plan.indexes.allocations.nodeIds()]
+      const empty = emptyRanking(plan, requirements)
+      this.#cached = { key, ranking: empty, unranked: nodeIds, stale: new Set() }
     }
     const { ranking, unranked, stale } = this.#cached
     const added = unranked.splice(0, budget)
@@ -93,19 +92,8 @@ export class RankingCache {
 
   /** The rankings of all sites together examine each node only once, so they need no budget. */
   #rankSite(plan: Plan, requirements: TaskRequirements): Ranking {
-    const ranking = this.#emptyRanking(plan, requirements)
+    const ranking = emptyRanking(plan, requirements)
     for (const usage of usagesFor(plan, requirements.task)) ranking.update(usage)
     return ranking
-  }
-
-  #emptyRanking({ context }: Plan, requirements: TaskRequirements): Ranking {
-    return new Ranking(requirements, (nodeId) =>
-      this.#observations.recentFailures(nodeId, requirements.task, context.nowMs),
-    )
-  }
-
-  #start(plan: Plan, key: string, requirements: TaskRequirements): Cached {
-    const ranking = this.#emptyRanking(plan, requirements)
-    return { key, ranking, unranked: [...plan.indexes.allocations.nodeIds()], stale: new Set() }
   }
 }

@@ -9,10 +9,13 @@
  */
 import { Heap, NOT_IN_HEAP } from '../../base/heap.ts'
 import type { Node } from '../../store/tables/nodes.ts'
+import type { Task } from '../../store/tables/tasks.ts'
 import { propertyReader, type PropertyReader } from '../model/constraints.ts'
-import { LOAD_FILTERS, STATIC_FILTERS, passes, relevantFilters } from './filters.ts'
-import type { Filter, TaskRequirements } from './filters.ts'
+import type { Plan } from '../plan/plan.ts'
+import { LOAD_FILTERS, passes, relevantFilters } from './filters.ts'
 import type { NodeUsage } from '../plan/node-usage.ts'
+import { STATIC_FILTERS } from './node-filters.ts'
+import type { Filter, TaskRequirements } from './requirements.ts'
 
 /** Number of recent failures that makes a node the last choice (SwarmKit's `maxFailures`). */
 const NODE_FAILURES_MAX = 5
@@ -97,9 +100,7 @@ export class Ranking {
     this.#failuresOn = failuresOn
     this.#staticFilters = relevantFilters(STATIC_FILTERS, requirements)
     this.#loadFilters = relevantFilters(LOAD_FILTERS, requirements)
-    const preferences = requirements.task.spec.Placement?.Preferences ?? []
-    const descriptors = preferences.flatMap(({ Spread }) => Spread?.SpreadDescriptor ?? [])
-    this.#readers = descriptors.map(propertyReader)
+    this.#readers = spreadReaders(requirements.task)
   }
 
   /** Returns the node that the next task should go to, or undefined if none has capacity. */
@@ -201,6 +202,21 @@ function addReplicas(leaf: Entry, added: number): void {
     entry.replicas += added
     entry.parent.candidates.put(entry)
   }
+}
+
+/** Returns a ranking without nodes that knows the failures which the leader has observed. */
+export function emptyRanking(
+  { observations, context }: Plan,
+  requirements: TaskRequirements,
+): Ranking {
+  const { task } = requirements
+  return new Ranking(requirements, (id) => observations.recentFailures(id, task, context.nowMs))
+}
+
+/** Returns a function for each spread preference that reads a node's value. */
+export function spreadReaders({ spec }: Task): PropertyReader[] {
+  const preferences = spec.Placement?.Preferences ?? []
+  return preferences.flatMap(({ Spread }) => Spread?.SpreadDescriptor ?? []).map(propertyReader)
 }
 
 /** Returns all nodes that can run the task, best first. */

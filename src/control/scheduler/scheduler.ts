@@ -4,17 +4,20 @@
  * only on that node, their *home* (`volume-placement.ts`). The behaviour follows SwarmKit's
  * `manager/scheduler/scheduler.go`.
  */
+import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
-import type { Observations } from '../plan/observations.ts'
 import type { Plan } from '../plan/plan.ts'
-import { reportDeadlineMs } from './device-filters.ts'
-import { buildRequirements } from './filters.ts'
 import { mayTakePlace } from './handover-placement.ts'
+import { lacksDevices } from './node-filters.ts'
 import { PendingQueue, type Wait } from './pending-queue.ts'
 import { Placement } from './placement.ts'
 import { RankingCache } from './ranking-cache.ts'
+import { buildRequirements } from './requirements.ts'
+
+/** Time for nodes to report a device that a new task asks for. */
+const REPORT_WAIT_MS = 1_000
 
 /** The orchestrators' results in this pass. */
 export interface SchedulerInput {
@@ -36,7 +39,6 @@ interface Batch {
 export class Scheduler {
   readonly queue = new PendingQueue()
   readonly #rankings: RankingCache
-  readonly #observations: Observations
   /** Service ID → its position among the services whose tasks exceeded the last pass's limits. */
   #deferred = new Map<string, number>()
   /**
@@ -45,9 +47,8 @@ export class Scheduler {
    */
   #round = new Set<string>()
 
-  constructor(observations: Observations, limits: { readonly rankedNodes: number }) {
-    this.#observations = observations
-    this.#rankings = new RankingCache(observations, { nodesMax: limits.rankedNodes })
+  constructor(limits: { readonly rankedNodes: number }) {
+    this.#rankings = new RankingCache(limits.rankedNodes)
   }
 
   /** The deferred services left in the current round. One pass separates any two rounds. */
@@ -89,7 +90,7 @@ export class Scheduler {
     for (const serviceId of input.blocked.keys()) this.queue.wake(serviceId)
     const { ready, reservations } = this.queue.take(plan.allocations, plan.context.nowMs)
     const serviceIds = new Set([...ready, ...reservations.keys()])
-    const placement = new Placement(plan, this.#observations)
+    const placement = new Placement(plan)
     const services = [...serviceIds].flatMap((id) => plan.get('services', id) ?? [])
     const batches = services
       .toSorted((a, b) => a.meta.createdVersion - b.meta.createdVersion)
@@ -142,12 +143,12 @@ export class Scheduler {
       }
       const requirements = buildRequirements(first, service, plan.store)
       const group = { service, requirements, tasks, wait }
-      // Tasks of global services, and replicas that are being moved, already name their node.
+      // Tasks of global services, and replicas that are being rebalanced, already name their node.
       if (first.nodeId !== '') {
         placement.placeOnNamed(group)
         continue
       }
-      const deadlineMs = reportDeadlineMs(plan, this.#observations, first)
+      const deadlineMs = reportDeadlineMs(plan, first)
       if (deadlineMs !== undefined) {
         this.queue.refreshBy(deadlineMs)
         wait.release = true
@@ -181,4 +182,19 @@ function groupAlike(plan: Plan, tasks: readonly Task[]): Task[][] {
   return [...groups.values()].flatMap((group) =>
     group.some(({ site }) => site) ? [...Map.groupBy(group, ({ site }) => site).values()] : [group],
   )
+}
+
+/**
+ * Returns the monotonic time until which a pending task waits for more nodes to report its devices,
+ * or undefined if it can be placed now. Without the wait, the first node to report would get all
+ * the replicas of a new service.
+ */
+function reportDeadlineMs(plan: Plan, task: Task): number | undefined {
+  if (task.spec.RunOptions?.devices === undefined) return undefined
+  const { nowMs } = plan.context
+  const isNew = plan.store.get('tasks', task.id) === undefined
+  const deadlineMs = (isNew ? nowMs : plan.observations.firstSeenMs(task.id)) + REPORT_WAIT_MS
+  const mayReport = (node: Node): boolean =>
+    node.status.state === 'ready' && lacksDevices(task, node)
+  return nowMs < deadlineMs && plan.store.list('nodes').some(mayReport) ? deadlineMs : undefined
 }

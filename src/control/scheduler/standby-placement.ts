@@ -5,6 +5,7 @@ import { holdsResources, slotKey, type Task, type TaskStandby } from '../../stor
 import { isDrained } from '../model/node-condition.ts'
 import { overlaps, ownersOf } from '../model/shared-volumes.ts'
 import { isUnassigned, shouldRun } from '../model/task-state.ts'
+import { usagesFor } from '../plan/measure-node.ts'
 import type { NodeUsage } from '../plan/node-usage.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { ServiceContext } from '../plan/service-work.ts'
@@ -14,17 +15,11 @@ import { reportOf } from '../volumes/claims.ts'
 import { allowsNode } from '../volumes/partners.ts'
 import { locationOf } from '../volumes/volume-records.ts'
 import type { Demand } from './demands.ts'
-import {
-  LOAD_FILTERS,
-  buildRequirements,
-  passes,
-  rejectionReason,
-  type TaskRequirements,
-} from './filters.ts'
+import { LOAD_FILTERS, passes, rejectionReason } from './filters.ts'
 import { usageWithout } from './handover-placement.ts'
-import { Placement } from './placement.ts'
+import { assignedTask } from './placement.ts'
 import { rankNodes } from './ranking.ts'
-import { usagesFor } from './site-filters.ts'
+import { buildRequirements, type TaskRequirements } from './requirements.ts'
 
 export function isSameSite(plan: Plan, nodeId: string, otherId: string): boolean {
   return siteOf(plan.get('nodes', nodeId)) === siteOf(plan.get('nodes', otherId))
@@ -100,10 +95,10 @@ export class StandbyPlacement {
   }
 
   #assignedTo(nodeId: string): Task | undefined {
-    const { plan, service, observations } = this.#context
+    const { plan, service } = this.#context
     const group = { service, requirements: this.#requirements }
     const usage = defined(this.#usageOn(nodeId), 'a member')
-    const task = new Placement(plan, observations).assigned(group, group.requirements.task, usage)
+    const task = assignedTask(plan, group, group.requirements.task, usage)
     return typeof task === 'string' ? undefined : task
   }
 

@@ -11,14 +11,15 @@
  */
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
+import type { Plan } from '../plan/plan.ts'
 import type { ServiceContext } from '../plan/service-work.ts'
-import { propertyReader } from '../model/constraints.ts'
-import { STATIC_FILTERS, buildRequirements, passes, rejectionReason } from '../scheduler/filters.ts'
-import type { TaskRequirements } from '../scheduler/filters.ts'
+import type { PropertyReader } from '../model/constraints.ts'
+import { passes, rejectionReason } from '../scheduler/filters.ts'
 import { NodeUsage } from '../plan/node-usage.ts'
-import { measureNode } from '../plan/measure-node.ts'
-import { Ranking } from '../scheduler/ranking.ts'
+import { STATIC_FILTERS } from '../scheduler/node-filters.ts'
+import { emptyRanking, spreadReaders } from '../scheduler/ranking.ts'
 import { nodesAt } from '../model/site-slots.ts'
+import { type TaskRequirements, buildRequirements } from '../scheduler/requirements.ts'
 
 /** A replica and the node that it should move to. */
 export interface ChosenReplica {
@@ -42,36 +43,33 @@ type Branch = readonly Leaf[]
 export class ReplicaChooser {
   /** Node → why it gets no replica although it has too few, as of the last call to `next`. */
   readonly obstacles = new Map<Node, string>()
-  readonly #context: ServiceContext
+  readonly #plan: Plan
   readonly #requirements: TaskRequirements
   readonly #objection: (node: Node) => string | undefined
   readonly #root: Branch
-  readonly #descriptors: readonly string[]
+  readonly #readers: readonly PropertyReader[]
 
   /**
    * `replicas` has the current task of each slot, and `replacement` is a task with the service's
    * current spec. `objection` returns a reason if a node must not receive replicas.
    */
   constructor(
-    context: ServiceContext,
+    { plan, service }: ServiceContext,
     options: {
       readonly replicas: readonly Task[]
       readonly replacement: Task
       readonly objection: (node: Node) => string | undefined
     },
   ) {
-    const { plan, service } = context
     const { replicas, replacement, objection } = options
-    this.#context = context
+    this.#plan = plan
     this.#requirements = buildRequirements(replacement, service, plan.store)
     this.#objection = objection
     const byNode = Map.groupBy(replicas, ({ nodeId }) => nodeId)
     this.#root = nodesAt(plan, replacement.site)
       .filter((node) => passes(STATIC_FILTERS, this.#requirements, new NodeUsage(node)))
       .map((node) => ({ node, staying: byNode.get(node.id) ?? [], arriving: 0 }))
-    this.#descriptors = (replacement.spec.Placement?.Preferences ?? []).flatMap(
-      ({ Spread }) => Spread?.SpreadDescriptor ?? [],
-    )
+    this.#readers = spreadReaders(replacement)
   }
 
   /** Returns the next move, or undefined if no move would make the service more even. */
@@ -88,7 +86,7 @@ export class ReplicaChooser {
     const target = this.#chooseTarget(children.filter((child) => replicaCount(child) <= limit))
     const task = target && this.#takeReplica(source, level + 1)
     if (target !== undefined && task !== undefined) return this.#sendTo(target, task)
-    if (level === this.#descriptors.length) return undefined
+    if (level === this.#readers.length) return undefined
     for (const child of children) {
       const chosen = this.#chooseWithin(child, level + 1)
       if (chosen !== undefined) return chosen
@@ -97,15 +95,14 @@ export class ReplicaChooser {
   }
 
   #children(branch: Branch, level: number): Branch[] {
-    const descriptor = this.#descriptors[level]
-    if (descriptor === undefined) return branch.map((leaf) => [leaf])
-    const read = propertyReader(descriptor)
+    const read = this.#readers[level]
+    if (read === undefined) return branch.map((leaf) => [leaf])
     return [...Map.groupBy(branch, ({ node }) => read(node) ?? '').values()]
   }
 
   /** Removes a replica from the branch, following the fullest child at each level. */
   #takeReplica(branch: Branch, level: number): Task | undefined {
-    if (level > this.#descriptors.length) return branch[0]?.staying.pop()
+    if (level > this.#readers.length) return branch[0]?.staying.pop()
     return this.#takeReplica(fullest(this.#children(branch, level)) ?? [], level + 1)
   }
 
@@ -118,10 +115,7 @@ export class ReplicaChooser {
       if (obstacle !== undefined) this.obstacles.set(leaf.node, obstacle)
       return obstacle !== undefined
     })
-    const { plan, observations } = this.#context
-    const ranking = new Ranking(this.#requirements, (nodeId) =>
-      observations.recentFailures(nodeId, this.#requirements.task, plan.context.nowMs),
-    )
+    const ranking = emptyRanking(this.#plan, this.#requirements)
     for (const leaf of leaves) ranking.update(this.#usageOf(leaf))
     const chosen = ranking.bestExcept(excluded.map(({ node }) => node.id))
     return leaves.find(({ node }) => node === chosen?.node)
@@ -136,7 +130,7 @@ export class ReplicaChooser {
   }
 
   #usageOf(leaf: Leaf): NodeUsage {
-    leaf.usage ??= measureNode(this.#context.plan, leaf.node, () => true)
+    leaf.usage ??= NodeUsage.of(leaf.node, this.#plan.tasksOfNode(leaf.node.id))
     return leaf.usage
   }
 }

@@ -4,10 +4,10 @@
  */
 import { compareTaskStates, type Task } from '../../store/tables/tasks.ts'
 import type { Plan } from '../plan/plan.ts'
-import { lacksDevices } from '../scheduler/device-filters.ts'
 import { wouldFit } from '../scheduler/fit-check.ts'
 import { isUnassigned } from '../model/task-state.ts'
 import { hasStarted } from '../model/task-volumes.ts'
+import { lacksDevices } from '../scheduler/node-filters.ts'
 import { hasLocalData } from '../volumes/volume-records.ts'
 import { isDirty } from '../state/outdated-tasks.ts'
 import type { ServiceContext } from '../plan/service-work.ts'

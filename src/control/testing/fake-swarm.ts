@@ -29,9 +29,9 @@ import type {
   Proposer,
 } from '../../store/transactions/transaction.ts'
 import { hasStopped } from '../model/node-condition.ts'
+import type { PlannerOptions } from '../planner/planner.ts'
 import { isReloading } from '../state/config-reload.ts'
 import { createService, updateService } from '../commands/commands.ts'
-import type { ControlOptions } from '../planner/control-loop.ts'
 import { ControlPlane } from '../planner/control-plane.ts'
 import type { Reachability } from '../planner/node-planner.ts'
 import type { Writable } from '../plan/plan.ts'
@@ -51,7 +51,7 @@ export class FakeSwarm implements Proposer {
   readonly machine = new StoreStateMachine()
   readonly control: ControlPlane
   /** Read whenever the control plane starts. */
-  readonly options: Writable<ControlOptions> = { nodeId: 'n0' }
+  readonly options: Writable<PlannerOptions> = { nodeId: 'n0' }
   /** Checks to run whenever the agents and the clock have taken a step. */
   readonly afterEachStep: (() => void)[] = []
   readonly holders: LeaseHolders
