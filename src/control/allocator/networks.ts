@@ -93,11 +93,15 @@ export function withNetworkIds(
   store: Pick<StoreView, 'get' | 'list'>,
   spec: ServiceSpec,
 ): ServiceSpec {
+  return withNetworkTargets(spec, (target) => findNetwork(store, target)?.id ?? target)
+}
+
+export function withNetworkTargets(
+  spec: ServiceSpec,
+  map: (target: string) => string,
+): ServiceSpec {
   const resolveIds = (networks: TaskSpec['Networks']): TaskSpec['Networks'] =>
-    networks?.map((entry) => ({
-      ...entry,
-      Target: findNetwork(store, entry.Target)?.id ?? entry.Target,
-    }))
+    networks?.map((entry) => ({ ...entry, Target: map(entry.Target) }))
   const { Networks: taskNetworks, ...template } = spec.TaskTemplate
   const { Networks: serviceNetworks, ...rest } = spec
   return {

@@ -14,6 +14,7 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import { features } from '../../store/features.ts'
 import { pack, unpack } from '../../store/message-pack.ts'
 import { isRecord } from '../../store/plain-value.ts'
+import { withFileIds } from '../../store/specs/file-references.ts'
 import { hasSchedule } from '../../store/specs/job-schedule.ts'
 import { withRunOptions } from '../../store/specs/run-options.ts'
 import { REGISTRY_CREDENTIALS } from '../../store/specs/sealed-parts.ts'
@@ -29,7 +30,7 @@ import type { SavedVolumes, Service } from '../../store/tables/services.ts'
 import { TRUST_REPOSITORY_ID, type RepositoryFiles } from '../../store/tables/trust.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { activeNetworks } from '../allocator/networks.ts'
+import { activeNetworks, withNetworkTargets } from '../allocator/networks.ts'
 import { isJob, completedCount } from '../model/service-mode.ts'
 import { awaitedVolumes, holdAdvice, holdReason, saveVolumes } from '../volumes/restored-volumes.ts'
 import { saveChannel, type SavedChannel } from './channel-commands.ts'
@@ -244,25 +245,11 @@ function withMappedIds(
   ids: ReadonlyMap<string, string>,
 ): ServiceSpec {
   const mapId = (id: string): string => ids.get(id) ?? id
-  const { TaskTemplate: template, Networks } = spec
-  const { Secrets, Configs } = template.ContainerSpec
-  const container = {
-    ...template.ContainerSpec,
-    ...withoutUndefined({
-      Secrets: Secrets?.map((entry) => ({ ...entry, SecretID: mapId(entry.SecretID) })),
-      Configs: Configs?.map((entry) => ({ ...entry, ConfigID: mapId(entry.ConfigID) })),
-    }),
-  }
-  const mapNetworks = (networks: typeof Networks) =>
-    networks?.map((entry) => ({ ...entry, Target: mapId(entry.Target) }))
-  return {
-    ...spec,
-    ...withoutUndefined({ Networks: mapNetworks(Networks) }),
-    TaskTemplate: {
-      ...template,
-      ContainerSpec:
-        account === undefined ? container : REGISTRY_CREDENTIALS.with(container, account),
-      ...withoutUndefined({ Networks: mapNetworks(template.Networks) }),
-    },
-  }
+  const container = withFileIds(spec.TaskTemplate.ContainerSpec, ({ id }) => mapId(id))
+  const ContainerSpec =
+    account === undefined ? container : REGISTRY_CREDENTIALS.with(container, account)
+  return withNetworkTargets(
+    { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } },
+    mapId,
+  )
 }

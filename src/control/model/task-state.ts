@@ -22,6 +22,10 @@ export function isUnplaced(task: Task): boolean {
   return isUnassigned(task) && task.status.err !== undefined
 }
 
+export function hasFailed({ status: { state } }: Task): boolean {
+  return state === 'failed' || state === 'rejected'
+}
+
 export function isStandby(task: Task): boolean {
   return task.standby !== undefined
 }

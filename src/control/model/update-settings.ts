@@ -1,4 +1,4 @@
-/** The settings of a rolling update or a rollback. */
+/** The settings and states of a rolling update or a rollback. */
 import type { UpdateConfig } from '../../store/specs/spec.ts'
 import { activeUpdateConfig, type Service } from '../../store/tables/services.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
@@ -32,4 +32,28 @@ export function settingsOf(specified: UpdateConfig | undefined): UpdateSettings 
     failureAction: config.FailureAction ?? 'pause',
     order: config.Order ?? 'stop-first',
   }
+}
+
+export function isPaused(state: string | undefined): boolean {
+  return state === 'paused' || state === 'rollback_paused'
+}
+
+export function isInProgress(state: string | undefined): boolean {
+  return state === 'updating' || state === 'rollback_started'
+}
+
+/** The update keeps its start time. If it has none, that is `at`. */
+export function withUpdateStatus(
+  service: Service,
+  at: string,
+  status: Omit<NonNullable<Service['updateStatus']>, 'startedAt'>,
+): Service {
+  return {
+    ...service,
+    updateStatus: { ...status, startedAt: service.updateStatus?.startedAt ?? at },
+  }
+}
+
+export function isRollingBack({ updateStatus }: Service): boolean {
+  return updateStatus?.state === 'rollback_started' || updateStatus?.state === 'rollback_paused'
 }

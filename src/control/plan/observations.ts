@@ -10,7 +10,13 @@ import type { Service } from '../../store/tables/services.ts'
 import { isTerminal, lacksData, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { slotKeyOf } from '../model/slot-index.ts'
-import { isStandby, isUnassigned, shouldRun, withoutStandbys } from '../model/task-state.ts'
+import {
+  isStandby,
+  isUnassigned,
+  shouldRun,
+  withoutStandbys,
+  hasFailed,
+} from '../model/task-state.ts'
 import { NodeStability } from './node-stability.ts'
 import { shouldRestart } from '../../store/specs/restart-policy.ts'
 
@@ -148,6 +154,16 @@ export class Observations {
     return this.#runningSinceMs.get(taskId)
   }
 
+  /** Returns when the monitoring period of a running task began. */
+  monitoredSinceMs(taskId: string): number {
+    return this.#runningSinceMs.get(taskId) ?? this.startedMs
+  }
+
+  /** Whether a task that has ended never ran, or did not outlast the monitoring period. */
+  hasEndedEarly(taskId: string, monitorMs: number): boolean {
+    return this.endedAtMs(taskId) - (this.#runningSinceMs.get(taskId) ?? Infinity) <= monitorMs
+  }
+
   /**
    * Keeps the failures that paused an update from pausing it again when it is resumed. A failure
    * still counts if its slot has no other task, and will get none.
@@ -180,10 +196,7 @@ export class Observations {
   adoptFailures(counts: FailureCounts, nowMs: number): void {
     for (const [key, count] of counts) {
       const length = Math.min(count, FAILURES_KEPT_MAX)
-      this.#failures.set(
-        key,
-        Array.from({ length }, () => nowMs),
-      )
+      this.#failures.set(key, Array<number>(length).fill(nowMs))
     }
   }
 
@@ -211,7 +224,7 @@ export class Observations {
   }
 
   #recordFailure(task: Task, nowMs: number): void {
-    if (task.status.state !== 'failed' && task.status.state !== 'rejected') return
+    if (!hasFailed(task)) return
     const key = failureKey(task.nodeId, task)
     const recent = recentTimes(this.#failures.get(key), nowMs)
     this.#failures.delete(key)

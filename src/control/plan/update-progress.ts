@@ -36,12 +36,16 @@ export class UpdateProgress {
    */
   readonly unsettled: Set<SlotKey>
   /** Slot key → IDs of its new tasks that count as failures. */
-  readonly failures = new Map<SlotKey, readonly string[]>()
+  readonly #failures = new Map<SlotKey, readonly string[]>()
   /** The slots on which the promotion depends. Empty outside a canary phase. */
   readonly canaries = new Map<SlotKey, CanarySlot>()
 
   constructor(slotKeys: Iterable<SlotKey>) {
     this.unsettled = new Set(slotKeys)
+  }
+
+  get failedIds(): string[] {
+    return [...this.#failures.values()].flat().toSorted()
   }
 
   /** `progress` is undefined if the slot does not take part in the update. */
@@ -53,8 +57,8 @@ export class UpdateProgress {
     setMember(this.unsettled, key, !isQueued && !isDone)
     if (progress === undefined) this.slots.delete(key)
     else this.slots.set(key, progress)
-    if (failedIds.length === 0) this.failures.delete(key)
-    else this.failures.set(key, failedIds)
+    if (failedIds.length === 0) this.#failures.delete(key)
+    else this.#failures.set(key, failedIds)
   }
 
   recordCanary(key: SlotKey, canary: CanarySlot | undefined): void {
@@ -67,12 +71,4 @@ export class UpdateProgress {
     const entries = [...keys].flatMap((key) => this.slots.get(key) ?? [])
     return entries.toSorted(({ slot: a }, { slot: b }) => bySlotOrder(a, b))
   }
-}
-
-export function isPaused(state: string | undefined): boolean {
-  return state === 'paused' || state === 'rollback_paused'
-}
-
-export function isInProgress(state: string | undefined): boolean {
-  return state === 'updating' || state === 'rollback_started'
 }

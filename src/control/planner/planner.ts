@@ -19,6 +19,7 @@ import type { StoredVolume } from '../../store/tables/volumes.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { Change, Commit, StoreView } from '../../store/view.ts'
 import { allocateNetworks } from '../allocator/networks.ts'
+import { isPaused } from '../model/update-settings.ts'
 import { Indexes } from '../plan/indexes.ts'
 import { slotKeyOf, type SlotKey } from '../model/slot-index.ts'
 import { NodePlanner, type Reachability } from './node-planner.ts'
@@ -315,7 +316,7 @@ export class Planner {
   }
 
   #onService(id: string, before: Service | undefined, after: Service | undefined): void {
-    if (before?.updateStatus?.state.endsWith('paused') === true)
+    if (isPaused(before?.updateStatus?.state))
       this.observations.excuseFailures(this.#components.store.find('tasks', 'serviceId', id))
     this.observations.onService(id, after, this.#components.clock.monotonicMs())
     this.#markService(id)

@@ -3,7 +3,7 @@ import test from 'ava'
 import type { RunOptions, ServiceSpec } from '../../store/specs/spec.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
-import { MOVE_AFTER_MS } from '../slot/device-waits.ts'
+import { LEAVE_AFTER_MS } from '../slot/device-waits.ts'
 import { shouldRun } from '../model/task-state.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { perNode, volume, withImage, withMounts, withTemplate } from '../testing/specs.ts'
@@ -116,7 +116,7 @@ test('a waiting task keeps its node until another one has the device', async (t)
   describe(swarm, 'n0', { devices: [GPS] })
   const id = await deploy(swarm, serviceSpec('gps'))
   describe(swarm, 'n0', { devices: [] })
-  await swarm.settle(2 * MOVE_AFTER_MS)
+  await swarm.settle(2 * LEAVE_AFTER_MS)
   t.deepEqual(liveNodes(swarm, id), ['n0'])
   describe(swarm, 'n1', { devices: [GPS] })
   await swarm.settle(5_000)
@@ -131,7 +131,7 @@ test('a task does not leave its volume behind to reach a device', async (t) => {
   describe(swarm, 'n0', { devices: [] })
   describe(swarm, 'n1', { devices: [GPS] })
   swarm.updateService(id, (spec) => withImage(spec, 'gps:2'))
-  await swarm.settle(2 * MOVE_AFTER_MS)
+  await swarm.settle(2 * LEAVE_AFTER_MS)
   t.deepEqual(reasons(swarm, id), [
     'waiting for node host-n0, which has volume tracks: device /dev/gps not found on 1 node',
   ])
@@ -147,7 +147,7 @@ test('a task does not leave its volume behind because the disk is full', async (
   describe(swarm, 'n0', { isDiskFull: true })
   describe(swarm, 'n1', { isDiskFull: false })
   swarm.updateService(id, (spec) => withImage(spec, 'db:2'))
-  await swarm.settle(2 * MOVE_AFTER_MS)
+  await swarm.settle(2 * LEAVE_AFTER_MS)
   t.deepEqual(reasons(swarm, id), [
     'waiting for node host-n0, which has volume rows: the disk is full on 1 node',
   ])

@@ -20,7 +20,7 @@ import { meetsPlatforms } from '../model/eligible-nodes.ts'
 import { isAtSite } from '../model/site-slots.ts'
 import { isSingle } from '../model/task-state.ts'
 import { formatVolumes, persistentMounts, volumeNames } from '../model/task-volumes.ts'
-import { NodeUsage } from '../plan/node-usage.ts'
+import type { NodeUsage } from '../plan/node-usage.ts'
 import { isForeignVolume } from '../volumes/site-volumes.ts'
 import type { Filter, TaskRequirements } from './requirements.ts'
 

@@ -6,7 +6,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Allocations } from '../plan/allocations.ts'
 import { usagesFor } from '../plan/measure-node.ts'
 import type { Plan } from '../plan/plan.ts'
-import { Ranking, emptyRanking } from './ranking.ts'
+import { emptyRanking, type Ranking } from './ranking.ts'
 import type { TaskRequirements } from './requirements.ts'
 
 interface Cached {

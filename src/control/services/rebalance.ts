@@ -1,10 +1,10 @@
 /**
  * Rebalances a replicated service that has the label `skein.rebalance=on` or a pending request.
- * Replicas move in batches of the update parallelism (`replica-chooser.ts`). A batch
+ * Replicas are relocated in batches of the update parallelism (`replica-chooser.ts`). A batch
  * starts only when the previous one has passed its monitoring period, no update is under way and
  * every replica is running.
  *
- *   (none) ─uneven or requested─► running ─no move left─► completed ─uneven again─► running
+ *   (none) ─uneven or requested─► running ─────even─────► completed ─uneven again─► running
  *                                    ├─request withdrawn─► cancelled
  *                                    └─too many failures─► paused ─request or update─► (none)
  *
@@ -12,7 +12,6 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { at } from '../../base/assert.ts'
-import { wantsStandby } from '../../store/specs/standby.ts'
 import { acceptsNewTasks, type Node } from '../../store/tables/nodes.ts'
 import type { RebalanceStatus, RebalanceEntry } from '../../store/tables/rebalance-status.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -24,7 +23,7 @@ import { FAILURE_WINDOW_MS } from '../plan/observations.ts'
 import { isDirty } from '../state/outdated-tasks.ts'
 import type { ServiceContext } from '../plan/service-work.ts'
 import { isServing, listSlots } from '../state/slots.ts'
-import { settingsOf, type UpdateSettings } from '../model/update-settings.ts'
+import { settingsOf, type UpdateSettings, isInProgress } from '../model/update-settings.ts'
 import { wouldFit } from '../scheduler/fit-check.ts'
 import { totalCount } from '../state/site-counts.ts'
 import { awaitsItsSite } from '../state/site-state.ts'
@@ -32,11 +31,11 @@ import { reconcileSlot, chooseSlot } from '../slot/apply.ts'
 import { SlotFacts } from '../slot/facts.ts'
 import { isOpen, isRebalanceWanted } from '../slot/rebalance-facts.ts'
 import { isUnassigned, shouldRun, isUnplaced } from '../model/task-state.ts'
-import { PAIRED_REASON, localDataReason } from './rebalance-eligibility.ts'
+import { ineligibleReason } from './rebalance-eligibility.ts'
 import { ReplicaChooser, type ChosenReplica } from './replica-chooser.ts'
 
 /**
- * Maximum number of moves in a batch, whatever the parallelism, and in the status. It limits the
+ * Maximum number of entries in a batch, whatever the parallelism, and in the status. It limits the
  * size of the service's record, which is written with every batch.
  */
 const ENTRIES_MAX = 100
@@ -52,32 +51,28 @@ interface RunContext extends ServiceContext {
   readonly settings: UpdateSettings
 }
 
-/** Whether {@link planRebalance} has anything to consider for the service. */
-function needsRebalancePlan(service: Service): boolean {
-  return isRebalanceWanted(service) || service.rebalanceStatus?.state === 'running'
-}
-
 /** Advances the rebalancing of a replicated service by one step, after the update's step. */
 export function planRebalance({ plan, service: { id }, observations }: ServiceContext): void {
   const service = plan.get('services', id)
-  if (service === undefined || !needsRebalancePlan(service)) return
-  if (service.rebalanceStatus?.state === 'paused') return
+  if (service === undefined || service.rebalanceStatus?.state === 'paused') return
+  if (!isRebalanceWanted(service) && !isUnderWay(service)) return
   plan.requeueOnNodeChange(id)
   const settings = settingsOf(service.spec.UpdateConfig)
   const context = { plan, service, observations, settings }
-  const slots = listSlots(plan, service)
-  const present = slots.filter(({ number }) => !awaitsItsSite(plan, service, number))
+  const slots = listSlots(plan, service).filter(
+    ({ number }) => !awaitsItsSite(plan, service, number),
+  )
   const run = currentRun(context)
   if (run.moves.some(isOpen)) {
     // The next batch is left to the pass that follows this write, which sees its changes.
     write(context, followEntries(context, run))
-  } else if (hasTooManyFailures(context, run)) {
+  } else if (hasTooManyFailures(context, run.failed)) {
     const taskId = run.moves.findLast(({ state }) => state === 'failed')?.newTaskId
     const culprit = taskId === undefined ? 'moved tasks' : `task ${taskId}`
     finish(context, run, 'paused', `paused due to failure or early termination of ${culprit}`)
   } else if (!isRebalanceWanted(service)) finish(context, run, 'cancelled', 'cancelled by the user')
-  else if (mustAwaitUpdate(context, present)) wait(context, run, AWAITING_UPDATE)
-  else planBatch(context, run, present)
+  else if (mustAwaitUpdate(context, slots)) wait(context, run, AWAITING_UPDATE)
+  else planBatch(context, run, slots)
 }
 
 /** Returns the status of the run in progress, or that of a run that would start now. */
@@ -89,28 +84,23 @@ function currentRun({ plan, service: { rebalanceStatus: last } }: RunContext): R
 }
 
 function followEntries(context: RunContext, run: RebalanceStatus): RebalanceStatus {
-  const moves: RebalanceEntry[] = []
   const failedNodeIds = new Set(run.failedNodeIds)
   let { moved, failed } = run
-  for (const entry of run.moves) {
-    if (!isOpen(entry)) {
-      moves.push(entry)
-      continue
-    }
+  const moves = run.moves.flatMap((entry) => {
+    if (!isOpen(entry)) return entry
     const state = stateOf(context, entry)
-    if (state === undefined) continue
-    moves.push({ ...entry, state })
     if (state === 'moved') moved += 1
     if (entry.state === 'moving' && (state === 'returning' || state === 'failed')) {
       failed += 1
       failedNodeIds.add(entry.toNodeId)
     }
-  }
+    return state === undefined ? [] : { ...entry, state }
+  })
   return { ...run, moves, moved, failed, failedNodeIds: [...failedNodeIds] }
 }
 
 /**
- * Returns the state to which the slot's rules have brought a move, or undefined if it is dropped.
+ * Returns the state to which the slot's rules have brought an entry, or undefined if it is dropped.
  */
 function stateOf(context: RunContext, entry: RebalanceEntry): RebalanceEntry['state'] | undefined {
   // A node may have been lost in this pass, which has not marked the slot yet.
@@ -136,83 +126,60 @@ function monitor(context: RunContext, task: Task): RebalanceEntry['state'] | und
   return 'moving'
 }
 
-/** The failure action `rollback` also pauses, because each failed move has already been undone. */
-function hasTooManyFailures(
-  { plan, service, settings }: RunContext,
-  run: RebalanceStatus,
-): boolean {
+/** The failure action `rollback` also pauses, because each failure has already been undone. */
+function hasTooManyFailures({ plan, service, settings }: RunContext, failed: number): boolean {
   if (settings.failureAction === 'continue') return false
-  return run.failed / totalCount(plan.store, service) > settings.maxFailureRatio
-}
-
-function isUpdating({ updateStatus }: Service): boolean {
-  return updateStatus?.state === 'updating' || updateStatus?.state === 'rollback_started'
-}
-
-function hasOutdatedTasks({ plan, service }: RunContext, slots: readonly Slot[]): boolean {
-  if (!isAllocated(service)) return true
-  return slots.some(({ number, live }) => {
-    return (
-      live.some((task) => isDirty(plan, service, task)) && !awaitsItsSite(plan, service, number)
-    )
-  })
+  return failed / totalCount(plan.store, service) > settings.maxFailureRatio
 }
 
 /** An update never completes while a replica fits on no node, so that is not waited for. */
-function mustAwaitUpdate(context: RunContext, slots: readonly Slot[]): boolean {
-  if (hasOutdatedTasks(context, slots)) return true
-  return isUpdating(context.service) && !slots.some(({ live }) => live.some(isUnplaced))
+function mustAwaitUpdate({ plan, service }: RunContext, slots: readonly Slot[]): boolean {
+  const tasks = slots.flatMap(({ live }) => live)
+  if (!isAllocated(service) || tasks.some((task) => isDirty(plan, service, task))) return true
+  return isInProgress(service.updateStatus?.state) && !tasks.some(isUnplaced)
 }
 
 /** Starts the next batch, or ends the run if there is none. */
 function planBatch(context: RunContext, run: RebalanceStatus, slots: readonly Slot[]): void {
-  const { plan } = context
+  const { plan, service } = context
   const replicas = slots.flatMap(({ live }) => live.at(-1) ?? [])
   const replacement = replicas[0] && replacementOf(context, replicas[0])
-  const dataReason = wantsStandby(context.service.spec.Labels)
-    ? PAIRED_REASON
-    : replacement && localDataReason(plan.decrypted(replacement).spec)
-  if (replacement === undefined) finish(context, run, 'completed', 'balanced')
-  else if (dataReason === undefined)
-    planReplacements(context, run, { slots, replicas, replacement })
-  else finish(context, run, 'cancelled', dataReason)
-}
-
-function planReplacements(
-  context: RunContext,
-  run: RebalanceStatus,
-  tasks: {
-    readonly slots: readonly Slot[]
-    readonly replicas: readonly Task[]
-    readonly replacement: Task
-  },
-): void {
-  const { plan, service } = context
-  const { slots, replicas, replacement } = tasks
-  const waitingReason = healthProblem(context, slots)
-  // A request need not wait for the replicas if none of them would move.
-  if (waitingReason !== undefined && !isUnderWay(service)) return
+  if (replacement === undefined) return finish(context, run, 'completed', 'balanced')
+  const reason = ineligibleReason({
+    ...service.spec,
+    TaskTemplate: plan.decrypted(replacement).spec,
+  })
+  if (reason !== undefined) return finish(context, run, 'cancelled', reason)
+  const isStable = areStable(context, slots)
+  // A request need not wait for the replicas if none of them would be relocated.
+  if (!isStable && !isUnderWay(service)) return
   const objection = (node: Node) => objectionTo(context, run, { node, replacement })
   // Replicas that are bound to sites are balanced within each site.
   const choosers = [...Map.groupBy(replicas, ({ site }) => site).values()].map((atSite) => {
     const model = replacementOf(context, at(atSite, 0))
     return new ReplicaChooser(context, { replicas: atSite, replacement: model, objection })
   })
-  const chooser = {
-    next: () =>
-      choosers
-        .values()
-        .map((each) => each.next())
-        .find(Boolean),
-  }
-  const first = chooser.next()
-  if (first === undefined) finish(context, run, 'completed', resultMessage(choosers))
-  else if (waitingReason !== undefined) wait(context, run, waitingReason)
-  else if (
-    wouldFit(plan, service, { ...replacementOf(context, first.task), nodeId: first.nodeId })
-  ) {
-    startBatch(context, run, chooseBatch(context, first, chooser))
-  } else finish(context, run, 'cancelled', 'one of its networks has no address for another task')
+  const choices = choosers.values().flatMap((chooser) => chooser.choices())
+  const { value: first } = choices.next()
+  if (first === undefined) return finish(context, run, 'completed', resultMessage(choosers))
+  if (!isStable) return wait(context, run, AWAITING_REPLICAS)
+  if (!wouldFit(plan, service, { ...replacementOf(context, first.task), nodeId: first.nodeId }))
+    return finish(context, run, 'cancelled', 'one of its networks has no address for another task')
+  const size = Math.min(context.settings.parallelism || ENTRIES_MAX, ENTRIES_MAX)
+  startBatch(context, run, [first, ...choices.take(size - 1)])
+}
+
+/** Records the entries before it creates their tasks, so that no task is left without its entry. */
+function startBatch(context: RunContext, run: RebalanceStatus, chosen: readonly ChosenReplica[]) {
+  const batch = chosen.map(({ task, nodeId: toNodeId }): RebalanceEntry => {
+    const tasks = { oldTaskId: task.id, newTaskId: context.plan.newId() }
+    return { slot: task.slot, fromNodeId: task.nodeId, toNodeId, ...tasks, state: 'moving' }
+  })
+  const moves = [...run.moves, ...batch].slice(-ENTRIES_MAX)
+  if (!write(context, { ...run, message: 'moving replicas', moves })) return
+  // An entry whose task does not fit in the plan is dropped by the next pass.
+  for (const entry of batch)
+    if (!chooseSlot(context, entry.slot, { type: 'rebalance', entry })) return
 }
 
 /** Returns a task like the ones that the service creates at present. */
@@ -228,24 +195,21 @@ function replacementOf({ plan, service }: RunContext, task: Task): Task {
 }
 
 /**
- * Returns a reason to wait, unless each slot's only live task has been running for the monitoring
- * period. If that is only a matter of time, the service is planned again then.
+ * Whether each slot's only live task has been running for the monitoring period. If that is only a
+ * matter of time, the service is planned again then.
  */
-function healthProblem(context: RunContext, slots: readonly Slot[]): string | undefined {
+function areStable(context: RunContext, slots: readonly Slot[]): boolean {
   const { plan, service, observations, settings } = context
-  let healthyAtMs = 0
+  let stableAtMs = 0
   for (const { live } of slots) {
     const [task] = live
     if (task === undefined) continue
-    if (live.length > 1 || !isServing(plan, task) || task.status.health === 'unhealthy') {
-      return AWAITING_REPLICAS
-    }
-    const runningMs = observations.runningSinceMs(task.id) ?? observations.startedMs
-    healthyAtMs = Math.max(healthyAtMs, runningMs + settings.monitorMs)
+    if (live.length > 1 || !isServing(plan, task) || task.status.health === 'unhealthy')
+      return false
+    stableAtMs = Math.max(stableAtMs, observations.monitoredSinceMs(task.id) + settings.monitorMs)
   }
-  if (healthyAtMs <= plan.context.nowMs) return undefined
-  plan.requeueAt(service.id, healthyAtMs)
-  return AWAITING_REPLICAS
+  if (stableAtMs > plan.context.nowMs) plan.requeueAt(service.id, stableAtMs)
+  return stableAtMs <= plan.context.nowMs
 }
 
 /**
@@ -283,31 +247,6 @@ function resultMessage(choosers: readonly ReplicaChooser[]): string {
   const others = obstacles.size - reasons.length
   if (others > 0) reasons.push(`and ${others} more`)
   return `as balanced as the nodes allow (${reasons.join('; ')})`
-}
-
-function chooseBatch(
-  { plan, settings }: RunContext,
-  first: ChosenReplica,
-  chooser: Pick<ReplicaChooser, 'next'>,
-): RebalanceEntry[] {
-  const size = Math.min(settings.parallelism || ENTRIES_MAX, ENTRIES_MAX)
-  const batch: RebalanceEntry[] = []
-  for (let next: ChosenReplica | undefined = first; next !== undefined;) {
-    const { task, nodeId: toNodeId } = next
-    const tasks = { oldTaskId: task.id, newTaskId: plan.newId() }
-    batch.push({ slot: task.slot, fromNodeId: task.nodeId, toNodeId, ...tasks, state: 'moving' })
-    next = batch.length < size ? chooser.next() : undefined
-  }
-  return batch
-}
-
-/** Records the moves before it creates their tasks, so that no task is left without its move. */
-function startBatch(context: RunContext, run: RebalanceStatus, batch: readonly RebalanceEntry[]) {
-  const moves = [...run.moves, ...batch].slice(-ENTRIES_MAX)
-  if (!write(context, { ...run, message: 'moving replicas', moves })) return
-  // A move whose task does not fit in the plan is dropped by the next pass.
-  for (const entry of batch)
-    if (!chooseSlot(context, entry.slot, { type: 'rebalance', entry })) return
 }
 
 /** Whether a run has started or been requested, and so has a status to keep up to date. */

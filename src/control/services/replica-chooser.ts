@@ -1,11 +1,11 @@
 /**
- * Chooses which replicas to move, and where. The nodes that the service may use form a tree, with
- * one level for each spread preference and the nodes as leaves. The service is *uneven* where one
- * branch has at least two replicas more than a sibling, which the scheduler never brings about
- * while it has a choice. A move goes from the fullest branch to such a sibling, at the highest
- * level that allows one, so no replica has to move twice.
+ * Chooses which replicas to relocate, and where. The nodes that the service may use form a tree,
+ * with one level for each spread preference and the nodes as leaves. The service is *uneven* where
+ * one branch has at least two replicas more than a sibling, which the scheduler never brings about
+ * while it has a choice. A replica goes from the fullest branch to such a sibling, at the highest
+ * level that allows it, so no replica is relocated twice.
  *
- * Each move lowers the sum of the squared replica counts at its level and leaves the levels above
+ * Each step lowers the sum of the squared replica counts at its level and leaves the levels above
  * unchanged. Rebalancing therefore ends, and since only the service's own replicas count, services
  * cannot push each other back and forth.
  */
@@ -21,16 +21,16 @@ import { emptyRanking, spreadReaders } from '../scheduler/ranking.ts'
 import { nodesAt } from '../model/site-slots.ts'
 import { type TaskRequirements, buildRequirements } from '../scheduler/requirements.ts'
 
-/** A replica and the node that it should move to. */
+/** A replica and the node that should get it. */
 export interface ChosenReplica {
   readonly task: Task
   readonly nodeId: string
 }
 
-/** A node and the service's replicas on it, as they will be after the moves chosen so far. */
+/** A node and the service's replicas on it, as they will be after the choices so far. */
 interface Leaf {
   readonly node: Node
-  /** The replicas that have not been chosen for a move. */
+  /** The replicas that have not been chosen. */
   readonly staying: Task[]
   arriving: number
   /** Measured on first use, because a balanced service needs no measurements. */
@@ -39,9 +39,9 @@ interface Leaf {
 
 type Branch = readonly Leaf[]
 
-/** Chooses the moves of one batch. */
+/** Chooses the replicas of one batch. */
 export class ReplicaChooser {
-  /** Node → why it gets no replica although it has too few, as of the last call to `next`. */
+  /** Node → why it gets no replica although it has too few. */
   readonly obstacles = new Map<Node, string>()
   readonly #plan: Plan
   readonly #requirements: TaskRequirements
@@ -72,10 +72,9 @@ export class ReplicaChooser {
     this.#readers = spreadReaders(replacement)
   }
 
-  /** Returns the next move, or undefined if no move would make the service more even. */
-  next(): ChosenReplica | undefined {
-    this.obstacles.clear()
-    return this.#chooseWithin(this.#root, 0)
+  /** @yields replicas for as long as relocating another one makes the service more even */
+  *choices(): Generator<ChosenReplica, undefined> {
+    for (let next; (next = this.#chooseWithin(this.#root, 0));) yield next
   }
 
   #chooseWithin(branch: Branch, level: number): ChosenReplica | undefined {

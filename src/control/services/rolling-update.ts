@@ -33,35 +33,30 @@ import { presentTasks, findUpdate } from '../slot/update-facts.ts'
 import { isHeldByPair } from '../state/pair-state.ts'
 import { isStandby, isUnassigned, shouldRun } from '../model/task-state.ts'
 import { persistentMounts } from '../model/task-volumes.ts'
-import { canarySlot } from '../slot/canary-slots.ts'
 import { isReloading } from '../state/config-reload.ts'
 import { isFallback } from '../state/late-slots.ts'
 import { belongsToUpdate, isDirty } from '../state/outdated-tasks.ts'
 import { awaitsPromotion } from '../state/slot-spec.ts'
+import { canarySlot } from './canary-phase.ts'
 import { slotInPortCycle } from './port-cycles.ts'
 import { isJob } from '../model/service-mode.ts'
 import { changedSlots, type ServiceContext, type ServiceWork } from '../plan/service-work.ts'
 import { newTaskContract } from '../model/task-contract.ts'
 import {
-  hasFailed,
   isUpdateFailure,
   maybeComplete,
   maybeEndCanaryPhase,
   maybeFail,
+  type UpdateContext,
+  hasFailedSlot,
 } from './update-outcome.ts'
+import { UpdateProgress, type SlotProgress } from '../plan/update-progress.ts'
 import {
-  UpdateProgress,
+  updateSettings,
   isInProgress,
   isPaused,
-  type SlotProgress,
-} from '../plan/update-progress.ts'
-import { updateSettings, type UpdateSettings } from '../model/update-settings.ts'
-
-/** The state needed to judge the slots of one service against one state of the plan. */
-interface UpdateContext extends ServiceContext {
-  readonly settings: UpdateSettings
-  readonly fit: FitCheck
-}
+  withUpdateStatus,
+} from '../model/update-settings.ts'
 
 /** Records the progress of the changed slots. Costs little unless the service is being updated. */
 export function trackUpdate(work: ServiceWork): void {
@@ -104,7 +99,7 @@ function advance(
   update: UpdateProgress,
   unsettled: readonly SlotProgress[],
 ): void {
-  const { plan, service, settings } = context
+  const { service, settings } = context
   const state = service.updateStatus?.state
   if (isPaused(state)) return
   if (isInProgress(state) && maybeFail(context, update)) return
@@ -120,9 +115,7 @@ function advance(
     if (busy.length === 0 && isInProgress(state)) maybeComplete(context, update)
     return
   }
-  // A slot can still be outdated after the update has completed, if its node was paused or the slot
-  // was refilled late. As in SwarmKit, it is updated without a change of update status.
-  if (state === undefined && !hasOnlyLateSlots(update)) beginUpdate(plan, service)
+  if (state === undefined) maybeBegin(context, update)
   const taken = busy.length + unassigned.length
   const limit = settings.parallelism === 0 ? Infinity : settings.parallelism - taken
   for (const { slot } of [...unassigned, ...nextSlots(context, update, limit)])
@@ -145,9 +138,17 @@ function isPrepared(task: Task): boolean {
   return awaitsHandover(task) && task.status.state === 'ready'
 }
 
-/** Repeating a deployment clears the update status, but late slots do not start a new update. */
-function hasOnlyLateSlots({ slots }: UpdateProgress): boolean {
-  return slots.values().every(({ outdated }) => outdated.every(isFallback))
+/**
+ * A slot can still be outdated after the update has completed, if its node was paused or the slot
+ * was refilled late. As in SwarmKit, it is updated without a change of update status. That also
+ * goes for late slots after a repeated deployment has cleared the status.
+ */
+function maybeBegin({ plan, service }: ServiceContext, { slots }: UpdateProgress): void {
+  // A canary phase keeps the status itself.
+  if (service.canary || slots.values().every(({ outdated }) => outdated.every(isFallback))) return
+  const current = plan.get('services', service.id) ?? service
+  const status = { state: 'updating', message: 'update in progress' } as const
+  plan.maybePut('services', withUpdateStatus(current, plan.context.at, status))
 }
 
 function updateContext({ plan, service, observations }: ServiceContext): UpdateContext {
@@ -163,13 +164,8 @@ function recordSlots(
   const { plan, service } = context
   for (const key of keys) {
     const slot = plan.slots.get(service.id, key)
-    const failed =
-      slot?.all.filter((task) => !isStandby(task) && isUpdateFailure(context, task)) ?? []
-    update.record(
-      key,
-      slot && slotProgress(context, slot),
-      failed.map(({ id }) => id),
-    )
+    const failed = slot?.all.filter((task) => !isStandby(task) && isUpdateFailure(context, task))
+    update.record(key, slot && slotProgress(context, slot), failed?.map(({ id }) => id) ?? [])
     if (service.canary !== undefined) update.recordCanary(key, slot && canarySlot(context, slot))
   }
 }
@@ -202,7 +198,7 @@ function slotState(
   { slot, outdated, upToDate }: Omit<SlotProgress, 'state'>,
 ): SlotProgress['state'] {
   if (outdated.length > 0 && upToDate.length === 0) return 'dirty'
-  if (hasFailed(context, slot)) return 'done'
+  if (hasFailedSlot(context, slot)) return 'done'
   const { plan, service, fit } = context
   const waiting = upToDate.find((task) => isUnschedulable(plan, slot, task))
   if (waiting !== undefined) {
@@ -218,8 +214,7 @@ function isAwaited({ plan, service, observations, settings }: UpdateContext, tas
   if (isTakingOver(task) || task.desiredState === 'ready') return true
   if (!belongsToUpdate(plan, service, task) || isTerminal(task.status.state)) return false
   if (task.status.state !== 'running' || isReloading(task)) return true
-  const readyMs =
-    (observations.runningSinceMs(task.id) ?? observations.startedMs) + settings.delayMs
+  const readyMs = observations.monitoredSinceMs(task.id) + settings.delayMs
   if (readyMs > plan.context.nowMs) plan.requeueAt(service.id, readyMs)
   return readyMs > plan.context.nowMs
 }
@@ -276,8 +271,7 @@ function canUpdateSafely(
   const { partition: _partition, ...rest } = last
   const contract = withoutUndefined({ partition: newTaskContract(plan.store, spec, last.id) })
   const next = { ...rest, ...contract, specVersion, spec: spec.TaskTemplate }
-  const isGlobal = last.slot === 0
-  return fit.wouldFit(isGlobal ? next : { ...next, nodeId: '' }, outdated)
+  return fit.wouldFit(last.slot === 0 ? next : { ...next, nodeId: '' }, outdated)
 }
 
 /** Lets one new task have the resources of its old one, unless a slot is empty for that reason. */
@@ -292,13 +286,4 @@ function unblockSlot(context: UpdateContext, progress: readonly SlotProgress[]):
   // An address is the only thing that the two tasks of a handover cannot share.
   else if (context.fit.lacksAddress(outdated))
     chooseSlot(context, slot.key, { type: 'hand-over-update' })
-}
-
-function beginUpdate(plan: Plan, service: Service): void {
-  // A canary phase keeps the status itself.
-  if (service.canary !== undefined) return
-  const current = plan.get('services', service.id) ?? service
-  const { at } = plan.context
-  const updateStatus = { state: 'updating', startedAt: at, message: 'update in progress' } as const
-  plan.maybePut('services', { ...current, updateStatus })
 }

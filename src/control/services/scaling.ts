@@ -13,7 +13,6 @@
 import { setMember } from '../../base/set-member.ts'
 import { isPerSite } from '../../store/specs/site-replicas.ts'
 import { isBetweenRuns, activeRun } from '../../store/tables/schedule-status.ts'
-import type { Task } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX } from '../../store/transactions/transaction.ts'
 import type { Slot, SlotKey } from '../model/slot-index.ts'
 import { unmetDependency } from '../state/site-dependencies.ts'
@@ -24,7 +23,7 @@ import { shouldRun } from '../model/task-state.ts'
 import { slotsWithData, hasLocalData } from '../volumes/volume-records.ts'
 import { isJob, iterationOf, isGlobal, replicasOf, jobSize } from '../model/service-mode.ts'
 import type { ServiceWork } from '../plan/service-work.ts'
-import { isOccupied, listSlots, isServing, finishedTask } from '../state/slots.ts'
+import { isOccupied, listSlots, isServing, occupants } from '../state/slots.ts'
 
 /** Records a slot's state in the summary, from which the slots to fill are chosen. */
 export function countSlot({ plan, service, summary }: ServiceWork, key: SlotKey): void {
@@ -119,7 +118,7 @@ function surplusSlots({ plan, service }: ServiceWork): Slot[] {
   )
   const replicasPerNode = new Map<string, number>()
   const ranked = runningFirst.map((slot, order) => {
-    const nodeId = lastTask(slot)?.nodeId ?? ''
+    const nodeId = occupants(slot).at(-1)?.nodeId ?? ''
     const indexOnNode = replicasPerNode.get(nodeId) ?? 0
     replicasPerNode.set(nodeId, indexOnNode + 1)
     // Unassigned slots are removed first, because removing them loses nothing.
@@ -127,8 +126,4 @@ function surplusSlots({ plan, service }: ServiceWork): Slot[] {
   })
   const kept = ranked.toSorted((a, b) => a.copy - b.copy || a.order - b.order)
   return kept.slice(replicas).map(({ slot }) => slot)
-}
-
-function lastTask(slot: Slot): Task | undefined {
-  return slot.live.at(-1) ?? finishedTask(slot)
 }

@@ -12,8 +12,8 @@ import { hasLocalData } from '../volumes/volume-records.ts'
 import { isDirty } from '../state/outdated-tasks.ts'
 import type { ServiceContext } from '../plan/service-work.ts'
 
-/** Time for a device to return before its task may move. */
-export const MOVE_AFTER_MS = 15_000
+/** Time for a device to return before its task may be replaced. */
+export const LEAVE_AFTER_MS = 15_000
 
 /** Interval between searches for another node. */
 const SEARCH_INTERVAL_MS = 2_000
@@ -28,9 +28,9 @@ export function deviceWait(context: ServiceContext, task: Task): number | undefi
   if (hasLocalData(plan, task) || isDirty(plan, service, task)) return undefined
   const { nowMs } = plan.context
   const endedMs = observations.endedAtMs(task.predecessor ?? '')
-  const moveAtMs = Math.max(observations.firstSeenMs(task.id), endedMs) + MOVE_AFTER_MS
-  if (nowMs >= moveAtMs && wouldFit(plan, service, { ...task, nodeId: '' })) return nowMs
-  return Math.max(moveAtMs, nowMs + SEARCH_INTERVAL_MS)
+  const leaveAtMs = Math.max(observations.firstSeenMs(task.id), endedMs) + LEAVE_AFTER_MS
+  if (nowMs >= leaveAtMs && wouldFit(plan, service, { ...task, nodeId: '' })) return nowMs
+  return Math.max(leaveAtMs, nowMs + SEARCH_INTERVAL_MS)
 }
 
 /**

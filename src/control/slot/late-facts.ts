@@ -15,9 +15,14 @@ import { isJob } from '../model/service-mode.ts'
 import type { ServiceContext } from '../plan/service-work.ts'
 import { withSpecOf } from '../state/slot-spec.ts'
 import { finishedTask, isServing } from '../state/slots.ts'
-import { updateSettings } from '../model/update-settings.ts'
+import {
+  updateSettings,
+  isInProgress,
+  isPaused,
+  withUpdateStatus,
+} from '../model/update-settings.ts'
 import { awaitsDependency } from '../state/site-dependencies.ts'
-import { isUnassigned } from '../model/task-state.ts'
+import { isUnassigned, hasFailed } from '../model/task-state.ts'
 import { hostnameOf } from '../volumes/move-text.ts'
 import { hasStarted } from '../model/task-volumes.ts'
 import { allowsNode } from '../volumes/partners.ts'
@@ -93,9 +98,7 @@ function provenAt({ plan, service, observations }: ServiceContext, slot: Slot): 
   const finished = finishedTask(slot)
   if (finished?.status.state === 'complete' && !isFallback(finished)) return -Infinity
   const task = slot.live.find((live) => !isFallback(live) && isServing(plan, live))
-  if (task === undefined) return undefined
-  const runningMs = observations.runningSinceMs(task.id) ?? observations.startedMs
-  return runningMs + updateSettings(service).monitorMs
+  return task && observations.monitoredSinceMs(task.id) + updateSettings(service).monitorMs
 }
 
 /** While the update is still in progress, its own failure action comes first. */
@@ -104,24 +107,22 @@ function findFailure(context: ServiceContext, slot: Slot, fallback: Task): LateF
   if (isLost(plan, fallback) || updateSettings(service).failureAction === 'continue')
     return undefined
   const failed = slot.tasks.find((task) => {
-    if (task.status.state !== 'failed' && task.status.state !== 'rejected') return false
-    if (isDirty(plan, service, task)) return false
+    if (!hasFailed(task) || isDirty(plan, service, task)) return false
     // Its node may have restarted it just as the slot was being restored, and it then counts again.
     const isRestarted = slot.live.some((live) => live.predecessor === task.id && !isFallback(live))
     return isRestarted || task.meta.createdVersion > (fallback.lateSince ?? 0)
   })
-  const { state = 'completed' } = service.updateStatus ?? {}
-  if (failed === undefined || state === 'updating' || state === 'rollback_started') return undefined
-  const paused = state.endsWith('paused') ? undefined : pausedBy(context, failed)
+  const state = service.updateStatus?.state
+  if (failed === undefined || isInProgress(state)) return undefined
+  const paused = isPaused(state) ? undefined : pausedBy(context, failed)
   return { fallback, source: withSpecOf(plan.store, service, fallback), paused }
 }
 
 function pausedBy({ plan, service }: ServiceContext, failed: Task): Service {
-  const { state, startedAt = plan.context.at } = service.updateStatus ?? {}
-  const isRollback = state === 'rollback_completed'
+  const isRollback = service.updateStatus?.state === 'rollback_completed'
   const message =
     `late ${isRollback ? 'rollback' : 'update'} of node ${hostnameOf(plan, failed.nodeId)} ` +
     `paused due to failure or early termination of task ${failed.id}`
-  const paused = isRollback ? 'rollback_paused' : 'paused'
-  return { ...service, updateStatus: { state: paused, startedAt, message, isLate: true } }
+  const state = isRollback ? 'rollback_paused' : 'paused'
+  return withUpdateStatus(service, plan.context.at, { state, message, isLate: true })
 }

@@ -8,12 +8,10 @@ import type { Slot } from '../model/slot-index.ts'
 import { isDirty } from '../state/outdated-tasks.ts'
 import type { ServiceContext } from '../plan/service-work.ts'
 import { isServing } from '../state/slots.ts'
-import { isInProgress } from '../plan/update-progress.ts'
-import { settingsOf } from '../model/update-settings.ts'
-import { meetsConstraintExpressions } from '../model/constraints.ts'
+import { settingsOf, isInProgress } from '../model/update-settings.ts'
 import { wouldFit } from '../scheduler/fit-check.ts'
-import { isAtSite } from '../model/site-slots.ts'
-import { shouldRun } from '../model/task-state.ts'
+import { shouldRun, hasFailed } from '../model/task-state.ts'
+import { allowsNode } from '../volumes/partners.ts'
 
 export interface Rebalance {
   readonly fromNodeId: string
@@ -61,7 +59,7 @@ export function findRebalance(context: ServiceContext, slot: Slot): Rebalance | 
     successor,
     isCancelled: isUpdating || !isRebalanceWanted(service),
     placeByMs: (sinceMs ?? plan.context.nowMs) + settingsOf(spec.UpdateConfig).monitorMs,
-    hasFailed: entry.state === 'returning' || (!!successor && hasFailed(context, successor)),
+    hasFailed: entry.state === 'returning' || (!!successor && hasFailedEarly(context, successor)),
     fitsOnOldNode(task) {
       const next = { ...task, specVersion, spec: spec.TaskTemplate, nodeId: fromNodeId }
       const stopping = slot.tasks.filter((other) => !shouldRun(other))
@@ -70,12 +68,7 @@ export function findRebalance(context: ServiceContext, slot: Slot): Rebalance | 
   }
 }
 
-function hasFailed({ plan, service: { spec }, observations }: ServiceContext, task: Task): boolean {
-  if (task.status.state !== 'failed' && task.status.state !== 'rejected') return false
-  const node = plan.get('nodes', task.nodeId)
-  const constraints = spec.TaskTemplate.Placement?.Constraints
-  if (node === undefined || !meetsConstraintExpressions(constraints, node)) return false
-  if (!isAtSite(node, task.site)) return false
-  const runningMs = observations.runningSinceMs(task.id) ?? Infinity
-  return observations.endedAtMs(task.id) - runningMs <= settingsOf(spec.UpdateConfig).monitorMs
+function hasFailedEarly({ plan, service, observations }: ServiceContext, task: Task): boolean {
+  if (!hasFailed(task) || !allowsNode(plan, service, task.nodeId, task.site)) return false
+  return observations.hasEndedEarly(task.id, settingsOf(service.spec.UpdateConfig).monitorMs)
 }

@@ -11,7 +11,7 @@
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import { compareTaskStates, isTerminal, type Task } from '../../store/tables/tasks.ts'
 import { isUnassigned, isUnplaced } from '../model/task-state.ts'
-import { isPaused } from '../plan/update-progress.ts'
+import { isPaused } from '../model/update-settings.ts'
 import { hasCompleted } from '../state/slots.ts'
 import type { NewTask, Step } from './decision.ts'
 import type { SlotFacts } from './facts.ts'

@@ -5,39 +5,19 @@
  * task has passed its monitoring period (`slot/late-facts.ts`).
  */
 import { byName, nameList } from '../../base/wording.ts'
-import { features } from '../../store/features.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isLost } from '../model/node-condition.ts'
-import { slotKeyOf, type Slot } from '../model/slot-index.ts'
-import type { Plan } from '../plan/plan.ts'
-import { awaitsItsSite } from './site-state.ts'
-import { shouldRun, withoutStandbys, isUnplaced } from '../model/task-state.ts'
+import { slotKeyOf } from '../model/slot-index.ts'
+import { shouldRun, withoutStandbys } from '../model/task-state.ts'
 import { isDirty } from './outdated-tasks.ts'
-import { maySurviveOutage } from './slots.ts'
 
 /** The most nodes that a message names. */
 const NAMES_MAX = 10
 
 export function isFallback(task: Task): boolean {
   return task.lateSince !== undefined
-}
-
-/** Whether an update must leave the task alone until its node returns or its successor runs. */
-export function isOutOfReach(plan: Plan, task: Task): boolean {
-  return maySurviveOutage(plan, task) && features(plan.store).returningNodes
-}
-
-/** Whether the slot's node is down, and no other node has accepted its up-to-date successor. */
-export function awaitsItsNode(plan: Plan, service: Service, slot: Slot): boolean {
-  if (awaitsItsSite(plan, service, slot.number)) return true
-  const { tasks, live } = slot
-  const isAway = (task: Task): boolean =>
-    isOutOfReach(plan, task) || (isFallback(task) && isLost(plan, task))
-  const isStuck = (task: Task): boolean => isUnplaced(task) && !isDirty(plan, service, task)
-  return tasks.some(isAway) && live.every((task) => isAway(task) || isStuck(task))
 }
 
 /** Returns the nodes of the late slots that do not run the service's spec yet, sorted by name. */

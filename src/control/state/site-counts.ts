@@ -13,8 +13,8 @@ import { nameList } from '../../base/wording.ts'
 import { isJob, iterationOf, jobSize, replicasOf } from '../model/service-mode.ts'
 import { slotsAt } from '../model/site-slots.ts'
 import { siteState, sitesOf } from './site-state.ts'
-import { shouldRestart } from '../../store/specs/restart-policy.ts'
 import { isDirty } from './outdated-tasks.ts'
+import { hasCompleted } from './slots.ts'
 
 /** The most sites that a message names. */
 const NAMES_MAX = 10
@@ -48,7 +48,7 @@ export function siteCensus(store: StoreView, service: Service): SiteCensus | und
 function completionsAt(store: StoreView, service: Service, sites: readonly string[]): number {
   if (sites.length === 0) return 0
   const completed = store.find('tasks', 'serviceId', service.id).filter((task) => {
-    if (task.status.state !== 'complete' || shouldRestart(task)) return false
+    if (!hasCompleted(task)) return false
     return isJob(service.spec)
       ? task.jobIteration === iterationOf(service)
       : !isDirty(store, service, task)

@@ -20,7 +20,7 @@ import { isJob, iterationOf } from '../model/service-mode.ts'
 import { siteOfSlot } from '../model/site-slots.ts'
 import { bySlotOrder, type Slot } from '../model/slot-index.ts'
 import { newTaskContract } from '../model/task-contract.ts'
-import { shouldRun } from '../model/task-state.ts'
+import { shouldRun, hasFailed } from '../model/task-state.ts'
 import { isSameTemplate } from '../model/task-template.ts'
 import { hasStarted } from '../model/task-volumes.ts'
 import type { Plan, Writable } from '../plan/plan.ts'
@@ -34,9 +34,7 @@ export function listSlots(plan: Plan, service: Service): Slot[] {
 
 /** Whether the task ended on its own and will not be restarted. */
 function isFinished(task: Task): boolean {
-  const { state } = task.status
-  const endedOnItsOwn = state === 'complete' || state === 'failed' || state === 'rejected'
-  return endedOnItsOwn && !shouldRestart(task)
+  return (task.status.state === 'complete' || hasFailed(task)) && !shouldRestart(task)
 }
 
 /** Whether the task has done its work, and will not be restarted. */

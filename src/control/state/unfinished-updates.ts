@@ -12,6 +12,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import { isLost } from '../model/node-condition.ts'
+import { isPaused, isRollingBack } from '../model/update-settings.ts'
 import { isDirty } from './outdated-tasks.ts'
 import { isJob } from '../model/service-mode.ts'
 import { shouldRun, withoutStandbys } from '../model/task-state.ts'
@@ -64,18 +65,13 @@ export function unfinishedUpdate(store: StoreView, service: Service): Unfinished
   return { service, templates, ...withoutUndefined({ rollbackSpec }) }
 }
 
-export function isRollingBack({ updateStatus }: Service): boolean {
-  return updateStatus?.state === 'rollback_started' || updateStatus?.state === 'rollback_paused'
-}
-
 /** Describes the update for an error such as "secret 'x' is in use by …". */
 export function describeUpdate({ service }: UnfinishedUpdate): string {
   const alternative = isRollingBack(service) ? '' : ' or roll it back'
   const promotion = service.canary === undefined ? '' : 'been promoted and has '
-  const advice =
-    service.updateStatus?.state.endsWith('paused') === true
-      ? `it is paused, so update the service again${alternative} first`
-      : `try again when it has ${promotion}finished`
+  const advice = isPaused(service.updateStatus?.state)
+    ? `it is paused, so update the service again${alternative} first`
+    : `try again when it has ${promotion}finished`
   return `the unfinished update of service ${service.spec.Name} (${advice})`
 }
 
