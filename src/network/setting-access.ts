@@ -41,11 +41,10 @@ const BOOT_ID = '/proc/sys/kernel/random/boot_id'
 export function nativeSettings(native: Native, netns?: string): SettingAccess {
   return {
     read: (name) =>
-      ignoreNotFound(
-        name === IPVS_TIMEOUTS_NAME
-          ? withIpvs(native, netns, readTimeouts)
-          : readSysctl(native, { name, netns }),
-      ),
+      (name === IPVS_TIMEOUTS_NAME
+        ? withIpvs(native, netns, readTimeouts)
+        : readSysctl(native, { name, netns })
+      ).catch(ignoreNotFound),
     write: (name, value) =>
       name === IPVS_TIMEOUTS_NAME
         ? withIpvs(native, netns, (socket, family) => writeTimeouts(socket, family, value))
@@ -66,7 +65,7 @@ export function procSettings(): SettingAccess {
       try {
         return (await readFile(sysctlPath(name), 'utf8')).trimEnd()
       } catch (error) {
-        return ignoreNotFound(Promise.reject(asNetlinkError(error, `read sysctl "${name}"`)))
+        return ignoreNotFound(asNetlinkError(error, `read sysctl "${name}"`))
       }
     },
     async write(name, value) {
@@ -93,13 +92,8 @@ async function kernelIdentity(netns: string): Promise<string> {
   return `${(await readFile(BOOT_ID, 'utf8')).trim()} ${statSync(netns).ino}`
 }
 
-async function ignoreNotFound(value: Promise<string>): Promise<string | undefined> {
-  try {
-    return await value
-  } catch (error) {
-    if (isNetlinkError(error, 'ENOENT')) return undefined
-    throw error
-  }
+function ignoreNotFound(error: unknown): undefined {
+  if (!isNetlinkError(error, 'ENOENT')) throw error
 }
 
 function asNetlinkError(error: unknown, operation: string): unknown {

@@ -5,14 +5,8 @@
  * because the retransmitted first packet goes to another backend. Connections through other
  * frontends and directly to the task's address are left alone.
  */
-import { setImmediate } from 'node:timers/promises'
 import { PROTOCOL_NUMBER } from '../netlink/generic/ipvs-layout.ts'
-import {
-  decodeConnection,
-  deleteConnection,
-  dumpConnections,
-  isAnswered,
-} from '../netlink/netfilter/conntrack.ts'
+import { deleteConnections, isAnswered } from '../netlink/netfilter/conntrack.ts'
 import type { Connection, ConnectionFilter } from '../netlink/netfilter/conntrack.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import type { AddressFamily } from '../interfaces.ts'
@@ -25,8 +19,6 @@ import { frontendFamily } from './placement.ts'
  * not block this thread.
  */
 const FILTERED_READS_MAX = 2
-/** Connections to examine before yielding to the event loop. */
-const CONNECTIONS_PER_SLICE = 200
 
 /**
  * Deletes the tracked connections to dropped targets and returns their number.
@@ -58,36 +50,8 @@ async function flushFamily(
       ? [everything]
       : [...byAddress.keys()].map((replySource) => ({ ...everything, replySource }))
   let count = 0
-  for (const filter of filters) count += await flushMatching(socket, filter, isUnwanted)
+  for (const filter of filters) count += await deleteConnections(socket, filter, isUnwanted)
   return count
-}
-
-/** Deletes connections without blocking the event loop, and returns their number. */
-export async function flushMatching(
-  socket: NetlinkSocket,
-  filter: ConnectionFilter,
-  isUnwanted: (connection: Connection) => boolean,
-): Promise<number> {
-  const unwanted = await unwantedConnections(socket, filter, isUnwanted)
-  const failures = await socket.batch(unwanted.map(deleteConnection))
-  // A connection that has ended by itself is not an error.
-  const [failure] = failures.filter(({ error }) => error.errno !== 'ENOENT')
-  if (failure !== undefined) throw failure.error
-  return unwanted.length - failures.length
-}
-
-async function unwantedConnections(
-  socket: NetlinkSocket,
-  filter: ConnectionFilter,
-  isUnwanted: (connection: Connection) => boolean,
-): Promise<Connection[]> {
-  const unwanted: Connection[] = []
-  for (const [index, message] of (await socket.dump(dumpConnections(filter))).entries()) {
-    if (index % CONNECTIONS_PER_SLICE === CONNECTIONS_PER_SLICE - 1) await setImmediate()
-    const connection = decodeConnection(message)
-    if (isUnwanted(connection)) unwanted.push(connection)
-  }
-  return unwanted
 }
 
 /**

@@ -11,11 +11,10 @@ import type { Native } from '../../host/addon.ts'
 import { isLoopbackAddress } from '../../store/port-addresses.ts'
 import { ANY_ADDRESS, addressFamily, type VirtualServer } from '../interfaces.ts'
 import { PROTOCOL_NUMBER } from '../netlink/generic/ipvs-layout.ts'
-import type { Connection } from '../netlink/netfilter/conntrack.ts'
+import { deleteConnections, type Connection } from '../netlink/netfilter/conntrack.ts'
 import { canonicalAddress } from '../netlink/rtnetlink/address.ts'
 import { decodeAddress, dumpAddresses } from '../netlink/rtnetlink/route.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
-import { flushMatching } from './flows.ts'
 
 interface StrayFlowsComponents {
   readonly native: Native
@@ -52,7 +51,9 @@ export class StrayFlows {
               ? own.has(destination)
               : canonicalAddress(address) === destination,
           )
-      await flushMatching(this.#components.socket, { family }, (flow) => isStray(flow, findServer))
+      await deleteConnections(this.#components.socket, { family }, (flow) =>
+        isStray(flow, findServer),
+      )
     }
     this.#dirtyIds.clear()
   }

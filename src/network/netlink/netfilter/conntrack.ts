@@ -4,6 +4,7 @@
  * except for {@link deleteConnections}. Numbers in attributes are big-endian. Source:
  * `include/uapi/linux/netfilter/nfnetlink_conntrack.h`, `nf_conntrack_netlink.c`.
  */
+import { StepSlices } from '../../../base/time-slices.ts'
 import { AF_INET, AF_INET6, addressBytes, addressText } from '../rtnetlink/address.ts'
 import { required, type Attributes } from '../attributes.ts'
 import type { MessageWriter, NetlinkRequest } from '../message-writer.ts'
@@ -16,7 +17,10 @@ import {
   nfnetlinkHeader,
   nfnetlinkType,
 } from './nfnetlink.ts'
-import type { CallOptions, NetlinkSocket } from '../socket.ts'
+import type { NetlinkSocket } from '../socket.ts'
+
+/** Connections to examine before yielding to the event loop. */
+const CONNECTIONS_PER_SLICE = 200
 
 const CT_GET = 1
 const CT_DELETE = 2
@@ -152,11 +156,15 @@ export async function deleteConnections(
   socket: NetlinkSocket,
   filter: ConnectionFilter,
   isUnwanted: (connection: Connection) => boolean,
-  options: CallOptions = {},
 ): Promise<number> {
-  const messages = await socket.dump(dumpConnections(filter), options)
-  const unwanted = messages.map(decodeConnection).filter(isUnwanted)
-  const failures = await socket.batch(unwanted.map(deleteConnection), options)
+  const slices = new StepSlices(CONNECTIONS_PER_SLICE)
+  const unwanted: Connection[] = []
+  for (const message of await socket.dump(dumpConnections(filter))) {
+    const connection = decodeConnection(message)
+    if (isUnwanted(connection)) unwanted.push(connection)
+    await slices.maybeYield()
+  }
+  const failures = await socket.batch(unwanted.map(deleteConnection))
   // A connection that has ended by itself is not an error.
   const [failure] = failures.filter(({ error }) => error.errno !== 'ENOENT')
   if (failure !== undefined) throw failure.error

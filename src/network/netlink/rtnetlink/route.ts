@@ -6,6 +6,7 @@
  * routes and rules that it owns. Prefixes are strings such as `10.32.1.0/24`. A default route is
  * `0.0.0.0/0` or `::/0`.
  */
+import { withoutUndefined } from '../../../base/without-undefined.ts'
 import { AF_INET, AF_INET6, addressBytes, addressText, familyOf, parsePrefix } from './address.ts'
 import type { Prefix } from './address.ts'
 import { Attributes, required } from '../attributes.ts'
@@ -163,13 +164,6 @@ export function decodeRoute(message: NetlinkMessage): Route {
     protocol: routeProtocolOf(message),
     ...withoutUndefined(fields),
   }
-}
-
-type Defined<T> = { readonly [Key in keyof T]?: Exclude<T[Key], undefined> }
-
-function withoutUndefined<T extends object>(fields: T): Defined<T> {
-  const entries = Object.entries(fields).filter(([, value]) => value !== undefined)
-  return Object.fromEntries(entries) as Defined<T>
 }
 
 function parseRouteType(number: number): keyof typeof ROUTE_TYPE {
