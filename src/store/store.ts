@@ -8,6 +8,8 @@ import { setImmediate } from 'node:timers/promises'
 import { defined } from '../base/assert.ts'
 import { BoundedMap } from '../base/bounded-map.ts'
 import { isSwarmError, type SwarmError } from '../base/errors.ts'
+import { Listeners } from '../base/listeners.ts'
+import { waitUntil } from '../base/wait-until.ts'
 import { performAction } from './transactions/actions.ts'
 import type { AuditEvent } from './audit/audit-event.ts'
 import { recordAuditEvent } from './audit/audit.ts'
@@ -44,11 +46,6 @@ export interface HistoryMark {
   readonly index: number
 }
 
-interface Waiter {
-  readonly index: number
-  readonly resolve: () => void
-}
-
 /** The replicated store. */
 export class Store implements StoreView {
   #index = 0
@@ -58,8 +55,9 @@ export class Store implements StoreView {
   #requests = new BoundedMap<string, TransactionResult>(REQUEST_HISTORY_MAX)
   /** The audit events, oldest first. `recordAuditEvent` limits their number. */
   #audit: AuditEvent[] = []
-  readonly #listeners = new Set<(commit: Commit) => void>()
-  readonly #waiters = new Set<Waiter>()
+  readonly #commits = new Listeners<[Commit]>()
+  /** Notified whenever the index rises, even if nothing else changes. */
+  readonly #advances = new Listeners()
 
   constructor(tables: TableDefinitions = TABLES) {
     this.tables = tables
@@ -103,32 +101,14 @@ export class Store implements StoreView {
 
   onCommit(listener: (commit: Commit) => void): () => void {
     // Wrap the listener so that registering one function twice gives two subscriptions.
-    const registered = (commit: Commit): void => listener(commit)
-    this.#listeners.add(registered)
-    return () => {
-      this.#listeners.delete(registered)
-    }
+    return this.#commits.subscribe((commit) => listener(commit))
   }
 
-  waitForIndex(index: number, options: { readonly signal?: AbortSignal } = {}): Promise<void> {
-    const { signal } = options
-    if (signal?.aborted === true) return Promise.reject(signal.reason as Error)
-    if (index <= this.#index) return Promise.resolve()
-    return new Promise((resolve, reject) => {
-      const onAbort = (): void => {
-        this.#waiters.delete(waiter)
-        reject(signal?.reason as Error)
-      }
-      const waiter: Waiter = {
-        index,
-        resolve: () => {
-          signal?.removeEventListener('abort', onAbort)
-          resolve()
-        },
-      }
-      this.#waiters.add(waiter)
-      signal?.addEventListener('abort', onAbort, { once: true })
-    })
+  async waitForIndex(
+    index: number,
+    { signal }: { readonly signal?: AbortSignal } = {},
+  ): Promise<void> {
+    await waitUntil(() => index <= this.#index, { sources: [this.#advances.subscribe], signal })
   }
 
   /**
@@ -150,7 +130,7 @@ export class Store implements StoreView {
     for (const change of changes) this.#commit(change)
     recordAuditEvent(this.#audit, { ...transaction, index, format, changes }, this)
     this.#advance(index)
-    if (changes.length > 0) this.#notify({ type: 'changes', index, changes })
+    if (changes.length > 0) this.#commits.notify({ type: 'changes', index, changes })
     return result
   }
 
@@ -217,8 +197,8 @@ export class Store implements StoreView {
     this.#requests = new BoundedMap(REQUEST_HISTORY_MAX, image.requests)
     this.#audit = [...image.audit]
     this.#index = image.index
-    this.#wakeWaiters()
-    this.#notify({ type: 'restored', index: image.index })
+    this.#advances.notify()
+    this.#commits.notify({ type: 'restored', index: image.index })
   }
 
   #table<T extends TableName>(name: T): Table<Tables[T]> {
@@ -254,19 +234,7 @@ export class Store implements StoreView {
   #advance(index: number): void {
     if (index <= this.#index) return
     this.#index = index
-    this.#wakeWaiters()
-  }
-
-  #wakeWaiters(): void {
-    for (const waiter of this.#waiters) {
-      if (waiter.index > this.#index) continue
-      this.#waiters.delete(waiter)
-      waiter.resolve()
-    }
-  }
-
-  #notify(commit: Commit): void {
-    for (const listener of this.#listeners) listener(commit)
+    this.#advances.notify()
   }
 }
 

@@ -29,6 +29,7 @@ import { tryParseJson } from '../../base/json.ts'
 import { DAMAGED_SUFFIX } from '../../base/damaged-file.ts'
 import { wallTimeText, type Clock } from '../../base/clock.ts'
 import { asStorageError, hasErrno } from '../../base/errors.ts'
+import { SerialQueue } from '../../base/serial-queue.ts'
 import { isDigest, type Digest } from '../oci/digest.ts'
 import { prepareSpare, writeSparedFile } from '../../host/files/spared-file.ts'
 
@@ -97,8 +98,7 @@ export class TagTable {
   #local: ReadonlySet<string>
   #tags: ReadonlyMap<string, Tag>
   #hasLostNames: boolean
-  /** The previous write, which the next one waits for. */
-  #lastWrite: Promise<void> = Promise.resolve()
+  readonly #writes = new SerialQueue()
 
   private constructor(clock: Clock, directory: string, file: z.infer<typeof fileSchema>) {
     this.#clock = clock
@@ -196,9 +196,7 @@ export class TagTable {
    * @throws STORAGE_FULL
    */
   write(change: (table: TagTable) => TagChange): Promise<void> {
-    const write = this.#lastWrite.then(() => this.#write(change(this)))
-    this.#lastWrite = write.catch(() => undefined)
-    return write
+    return this.#writes.run(() => this.#write(change(this)))
   }
 
   async #write(change: TagChange): Promise<void> {
