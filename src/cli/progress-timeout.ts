@@ -1,7 +1,24 @@
-/** The `--timeout` flag of the commands that wait for services. */
+/** The `--detach` and `--timeout` flags of the commands that wait for services. */
 import { TIMEOUT_DEFAULT_MS } from '../stack/progress/progress-timeout.ts'
 import type { Arguments } from './parser/arguments.ts'
 import type { Flag } from './parser/command.ts'
+
+export const DETACH_FLAG: Flag = {
+  name: 'detach',
+  short: 'd',
+  kind: 'boolean',
+  help: 'Exit immediately instead of waiting for the service to converge',
+}
+
+export const DETACH_SERVICES_FLAG: Flag = {
+  ...DETACH_FLAG,
+  help: 'Exit immediately instead of waiting for the services to converge',
+}
+
+export const DEPLOY_DETACH_FLAG: Flag = {
+  ...DETACH_FLAG,
+  help: 'Exit immediately instead of waiting for dependencies and for the services to converge',
+}
 
 export const TIMEOUT_FLAG: Flag = {
   name: 'timeout',

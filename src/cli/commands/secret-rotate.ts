@@ -6,7 +6,7 @@ import { printableLine } from '../../base/printable.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError, type Command, type CommandContext } from '../parser/command.ts'
-import { TIMEOUT_FLAG, progressTimeoutMs } from '../progress-timeout.ts'
+import { TIMEOUT_FLAG, DETACH_SERVICES_FLAG, progressTimeoutMs } from '../progress-timeout.ts'
 import { ConvergenceWait } from '../progress.ts'
 import { stackLines } from '../stack/progress.ts'
 import { readContent } from './secret.ts'
@@ -44,12 +44,7 @@ export function rotateCommand(kind: Kind): Command {
         kind: 'list',
         help: `Rotate a ${other} in the same update (NAME=FILE, or NAME with --to-version)`,
       },
-      {
-        name: 'detach',
-        short: 'd',
-        kind: 'boolean',
-        help: 'Exit immediately instead of waiting for the services to converge',
-      },
+      DETACH_SERVICES_FLAG,
       { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress progress output' },
       TIMEOUT_FLAG,
       {

@@ -2,7 +2,7 @@
 import type { Flag } from '../parser/command.ts'
 import { CONTAINER_FLAGS, CONTAINER_LISTS } from './container-flags.ts'
 import { RUN_OPTION_FLAGS } from './run-option-flags.ts'
-import { TIMEOUT_FLAG } from '../progress-timeout.ts'
+import { TIMEOUT_FLAG, DETACH_FLAG } from '../progress-timeout.ts'
 import { SCHEDULE_FLAGS } from './schedule-flags.ts'
 
 /** Builds the `--update-*` or `--rollback-*` flags, which have the same form. */
@@ -225,12 +225,7 @@ export const SERVICE_FLAGS: readonly Flag[] = [
     kind: 'boolean',
     help: "Send registry credentials (from skein login) to the swarm's nodes",
   },
-  {
-    name: 'detach',
-    short: 'd',
-    kind: 'boolean',
-    help: 'Exit immediately instead of waiting for the service to converge',
-  },
+  DETACH_FLAG,
   { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress progress output' },
   TIMEOUT_FLAG,
 ]

@@ -6,7 +6,7 @@ import { usageError } from '../parser/command.ts'
 import type { CommandContext, Flag } from '../parser/command.ts'
 import { registryAuthHeader } from '../client/docker-credentials.ts'
 import { parseBuilder } from '../flags/builder-flag.ts'
-import { DEPLOY_TIMEOUT_FLAG, progressTimeoutMs } from '../progress-timeout.ts'
+import { DEPLOY_TIMEOUT_FLAG, DEPLOY_DETACH_FLAG, progressTimeoutMs } from '../progress-timeout.ts'
 import type { DeployContext } from '../../stack/deploy-context.ts'
 import { Deployment, type DeployOptions } from '../../stack/deployment.ts'
 import { checkStackName } from '../../stack/objects.ts'
@@ -29,12 +29,7 @@ const RESOLVE_CHOICES = ['always', 'changed', 'never'] as const
 
 export const DEPLOY_FLAGS: readonly Flag[] = [
   FILE_FLAG,
-  {
-    name: 'detach',
-    short: 'd',
-    kind: 'boolean',
-    help: 'Exit immediately instead of waiting for dependencies and for the services to converge',
-  },
+  DEPLOY_DETACH_FLAG,
   { name: 'prune', kind: 'boolean', help: 'Prune services that are no longer referenced' },
   { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress progress output' },
   DEPLOY_TIMEOUT_FLAG,

@@ -2,7 +2,7 @@
 import { CommandError, type Command } from '../../parser/command.ts'
 import { ApiError } from '../../../client/connection.ts'
 import { suggestObject } from '../../parser/object-names.ts'
-import { TIMEOUT_FLAG } from '../../progress-timeout.ts'
+import { TIMEOUT_FLAG, DETACH_FLAG } from '../../progress-timeout.ts'
 import { waitForService } from '../../progress.ts'
 import { parseUint } from '../../../formats/quantity.ts'
 import { scaleService } from '../../../client/service-changes.ts'
@@ -31,15 +31,7 @@ export const scale: Command = withDryRun({
     { help: 'Stop a service, and keep its definition', line: 'skein service scale web=0' },
   ],
   minimum: 1,
-  flags: [
-    {
-      name: 'detach',
-      short: 'd',
-      kind: 'boolean',
-      help: 'Exit immediately instead of waiting for the service to converge',
-    },
-    TIMEOUT_FLAG,
-  ],
+  flags: [DETACH_FLAG, TIMEOUT_FLAG],
   async run(context, args) {
     const targets = args.positionals.map(parseScaleSpecifier)
     const ids: string[] = []

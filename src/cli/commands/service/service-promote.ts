@@ -2,7 +2,7 @@
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import { withDryRun } from '../../dry-run/command.ts'
 import type { Command } from '../../parser/command.ts'
-import { TIMEOUT_FLAG, progressTimeoutMs } from '../../progress-timeout.ts'
+import { TIMEOUT_FLAG, DETACH_SERVICES_FLAG, progressTimeoutMs } from '../../progress-timeout.ts'
 import { ConvergenceWait } from '../../progress.ts'
 import { stackLines } from '../../stack/progress.ts'
 import { runForEach } from '../run-for-each.ts'
@@ -16,12 +16,7 @@ export const promote: Command = withDryRun({
   ],
   minimum: 1,
   flags: [
-    {
-      name: 'detach',
-      short: 'd',
-      kind: 'boolean',
-      help: 'Exit immediately instead of waiting for the services to converge',
-    },
+    DETACH_SERVICES_FLAG,
     { name: 'force', kind: 'boolean', help: 'Promote even if the canaries are not all running' },
     { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress progress output' },
     TIMEOUT_FLAG,

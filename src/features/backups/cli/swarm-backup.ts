@@ -4,7 +4,7 @@ import { Readable } from 'node:stream'
 import { CommandError, type Command, type CommandContext } from '../../../cli/parser/command.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
 import { SNAPSHOT_FLAGS, fetchSnapshot, usesSnapshot } from './snapshots.ts'
-import { TIMEOUT_FLAG } from '../../../cli/progress-timeout.ts'
+import { TIMEOUT_FLAG, DETACH_FLAG } from '../../../cli/progress-timeout.ts'
 import { waitForService } from '../../../cli/progress.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import { runForEach } from '../../../cli/commands/run-for-each.ts'
@@ -107,12 +107,7 @@ export const resume: Command = {
   short: 'Start restored services that are waiting for their volumes',
   minimum: 1,
   flags: [
-    {
-      name: 'detach',
-      short: 'd',
-      kind: 'boolean',
-      help: 'Exit immediately instead of waiting for the service to converge',
-    },
+    DETACH_FLAG,
     {
       name: 'node',
       kind: 'list',

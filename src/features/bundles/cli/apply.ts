@@ -11,7 +11,11 @@ import { changeLines } from '../../../stack/prediction-text.ts'
 import { DRY_RUN_FLAGS, EXIT_CHANGED, rejectFormat } from '../../../cli/dry-run/flags.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
 import type { Command, CommandContext, Flag } from '../../../cli/parser/command.ts'
-import { DEPLOY_TIMEOUT_FLAG, progressTimeoutMs } from '../../../cli/progress-timeout.ts'
+import {
+  DEPLOY_TIMEOUT_FLAG,
+  DEPLOY_DETACH_FLAG,
+  progressTimeoutMs,
+} from '../../../cli/progress-timeout.ts'
 import { waitForServices } from '../../../cli/stack/progress.ts'
 import { printObject } from '../../../cli/commands/inspect.ts'
 import { readRoot } from '../../../cli/signing/trust-directory.ts'
@@ -30,12 +34,7 @@ const FLAGS: readonly Flag[] = [
     kind: 'boolean',
     help: 'Go back to a bundle that is older than the one applied here',
   },
-  {
-    name: 'detach',
-    short: 'd',
-    kind: 'boolean',
-    help: 'Exit immediately instead of waiting for dependencies and for the services to converge',
-  },
+  DEPLOY_DETACH_FLAG,
   { name: 'prune', kind: 'boolean', help: 'Prune services that are no longer in the stack' },
   { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress the plan and progress output' },
   ROOT_FLAG,
