@@ -15,20 +15,16 @@
  * and `src/ctrl.c`.
  */
 import {
-  closeSync,
-  constants,
   createReadStream,
   createWriteStream,
   existsSync,
   linkSync,
   mkdirSync,
-  openSync,
   readdirSync,
   renameSync,
   rmSync,
   statSync,
   writeFileSync,
-  writeSync,
   type Stats,
 } from 'node:fs'
 import { rm } from 'node:fs/promises'
@@ -205,18 +201,7 @@ export class ConmonRotation {
   }
 
   #requestReopen(): void {
-    let descriptor
-    try {
-      const path = join(this.#files.directory, 'ctl')
-      descriptor = openSync(path, constants.O_WRONLY | constants.O_NONBLOCK)
-      writeSync(descriptor, REOPEN)
-      this.#isReopenPending = true
-    } catch (error) {
-      // conmon has exited.
-      if (!hasErrno(error, 'ENOENT', 'ENXIO', 'EPIPE')) throw error
-    } finally {
-      if (descriptor !== undefined) closeSync(descriptor)
-    }
+    if (this.#files.sendToConmon(REOPEN)) this.#isReopenPending = true
   }
 
   /**

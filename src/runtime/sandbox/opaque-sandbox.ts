@@ -2,9 +2,8 @@
  * A sandbox that Skein knows nothing about. Only the operations of the OCI specification are used:
  * create, start, state, kill and delete.
  */
-import { closeSync, constants, existsSync, openSync, writeSync } from 'node:fs'
-import { join } from 'node:path'
-import { SwarmError, hasErrno } from '../../base/errors.ts'
+import { existsSync } from 'node:fs'
+import { SwarmError } from '../../base/errors.ts'
 import { isAlive, signalProcess, type ProcessIdentity } from '../../host/process-identity.ts'
 import { runCommand } from '../../host/run-command.ts'
 import type { Sandbox } from '../oci/container-access.ts'
@@ -32,21 +31,8 @@ export function opaqueSandbox(runtime: OciRuntime): Sandbox {
 }
 
 /** conmon holds the other side of the terminal. Source: conmon `src/ctrl.c`. */
-export function resizeThroughConmon(
-  { directory }: TaskFiles,
-  _pid: number,
-  size: TerminalSize,
-): void {
-  let descriptor: number | undefined
-  try {
-    descriptor = openSync(join(directory, 'ctl'), constants.O_WRONLY | constants.O_NONBLOCK)
-    writeSync(descriptor, `1 ${size.rows} ${size.columns}\n`)
-  } catch (error) {
-    // The container has just exited.
-    if (!hasErrno(error, 'ENOENT', 'ENXIO', 'EPIPE')) throw error
-  } finally {
-    if (descriptor !== undefined) closeSync(descriptor)
-  }
+export function resizeThroughConmon(files: TaskFiles, _pid: number, size: TerminalSize): void {
+  files.sendToConmon(`1 ${size.rows} ${size.columns}\n`)
 }
 
 /**

@@ -17,10 +17,10 @@
  *     stdout.log, stderr.log   raw bytes (sh monitor)
  * ```
  */
-import { existsSync } from 'node:fs'
+import { closeSync, constants, existsSync, openSync, writeSync } from 'node:fs'
 import { rm, stat, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { ignoreErrno } from '../../base/errors.ts'
+import { hasErrno, ignoreErrno } from '../../base/errors.ts'
 import { readJsonFile, readTextFile, writeJsonFile } from '../../base/json-file.ts'
 import type { TaskExit } from '../task-plan.ts'
 import { decodeProcessIdentity, type ProcessIdentity } from '../../host/process-identity.ts'
@@ -147,6 +147,21 @@ export class TaskFiles {
   /** Whether the kernel has killed one of the task's processes for lack of memory. */
   hasRunOutOfMemory(): boolean {
     return existsSync(join(this.exitDirectory, 'oom'))
+  }
+
+  /** Sends a command to conmon (its `src/ctrl.c`). Returns false if conmon has exited. */
+  sendToConmon(command: string): boolean {
+    let descriptor: number | undefined
+    try {
+      descriptor = openSync(join(this.directory, 'ctl'), constants.O_WRONLY | constants.O_NONBLOCK)
+      writeSync(descriptor, command)
+      return true
+    } catch (error) {
+      if (hasErrno(error, 'ENOENT', 'ENXIO', 'EPIPE')) return false
+      throw error
+    } finally {
+      if (descriptor !== undefined) closeSync(descriptor)
+    }
   }
 }
 
