@@ -16,4 +16,8 @@ export class Listeners<Args extends unknown[] = []> {
   notify(...args: Args): void {
     for (const listener of this.#listeners) listener(...args)
   }
+
+  clear(): void {
+    this.#listeners.clear()
+  }
 }

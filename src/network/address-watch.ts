@@ -10,6 +10,7 @@
  * the window ends. Without the netlink addon, nothing is reported.
  */
 import type { Timer } from '../base/clock.ts'
+import { Listeners } from '../base/listeners.ts'
 import { NetlinkMonitor } from './netlink/monitor.ts'
 import type { Native, NativeLoad } from '../host/addon.ts'
 import { isNetlinkError } from './netlink/netlink-error.ts'
@@ -39,8 +40,8 @@ interface AddressWatchComponents extends ClockAndLog {
 /** Watches the host's addresses until it is disposed. */
 export class AddressWatch implements Disposable {
   readonly #components: AddressWatchComponents
-  readonly #listeners = new Set<() => void>()
-  readonly #immediateListeners = new Set<() => void>()
+  readonly #listeners = new Listeners()
+  readonly #immediateListeners = new Listeners()
   /** The addresses at the last check. */
   #seen: string
   /** Timer for the report that the rate limit has delayed. */
@@ -53,13 +54,11 @@ export class AddressWatch implements Disposable {
   /** Timer for the next check. */
   #timer: Timer | undefined
 
+  readonly onChange = this.#listeners.subscribe
   /** A watch without the rate limit, for listeners that do not write to the store. */
   readonly immediate = {
     read: (): readonly string[] => this.read(),
-    onChange: (listener: () => void): (() => void) => {
-      this.#immediateListeners.add(listener)
-      return () => this.#immediateListeners.delete(listener)
-    },
+    onChange: this.#immediateListeners.subscribe,
   }
 
   constructor(components: AddressWatchComponents) {
@@ -94,12 +93,6 @@ export class AddressWatch implements Disposable {
   /** Returns the current addresses. */
   read(): readonly string[] {
     return this.#components.read()
-  }
-
-  /** Calls `listener` after each change. Returns a function that unsubscribes. */
-  onChange(listener: () => void): () => void {
-    this.#listeners.add(listener)
-    return () => this.#listeners.delete(listener)
   }
 
   /** Schedules a check because an interface may have changed. */
@@ -139,7 +132,7 @@ export class AddressWatch implements Disposable {
     const current = this.read().join(' ')
     if (current === this.#seen) return
     this.#seen = current
-    for (const listener of this.#immediateListeners) listener()
+    this.#immediateListeners.notify()
     this.#report()
   }
 
@@ -155,7 +148,7 @@ export class AddressWatch implements Disposable {
     }
     this.#reported = this.#seen
     this.#reportedAtMs.push(nowMs)
-    for (const listener of this.#listeners) listener()
+    this.#listeners.notify()
   }
 
   /** Returns how long to delay the next report, and forgets reports outside the window. */

@@ -10,6 +10,7 @@
  */
 import * as z from 'zod'
 import type { Clock } from '../base/clock.ts'
+import { whenAborted } from '../base/deadline.ts'
 import { SwarmError, errorText } from '../base/errors.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { Commit, StoreView } from '../store/view.ts'
@@ -75,16 +76,13 @@ export class StreamDialer implements RemoteDialer {
     const { signal, protocol = 'tcp' } = options
     const request = { taskId: backend.taskId, port: backend.port, protocol }
     const stream = await this.#open(backend.nodeId, request, { signal })
-    const onAbort = (): void => stream.abort(abortReason(signal))
-    if (signal.aborted) onAbort()
-    signal.addEventListener('abort', onAbort, { once: true })
+    using held = new DisposableStack()
+    held.use(whenAborted(signal, () => stream.abort(abortReason(signal))))
     try {
       return { ...forwardedMethods(stream), source: await readStatus(stream, backend) }
     } catch (error) {
       stream.abort(new Error('dial: connection failed', { cause: error }))
       throw signal.aborted ? abortReason(signal) : error
-    } finally {
-      signal.removeEventListener('abort', onAbort)
     }
   }
 }

@@ -16,7 +16,7 @@ import type { ManagerTarget } from '../../store/specs/manager-target.ts'
 import { growthStep, isAvailableCandidate } from '../../store/specs/manager-target.ts'
 import { CANDIDATE, MANAGER_LABEL, isMetered, siteOf } from '../../store/specs/node-labels.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
-import type { Node } from '../../store/tables/nodes.ts'
+import { isManager, type Node } from '../../store/tables/nodes.ts'
 
 export interface RepairFacts {
   readonly nodes: readonly Node[]
@@ -201,10 +201,6 @@ function byCosts(costs: readonly ((node: Node) => number)[]): Comparator {
 /** Counts the managers at the node's site. */
 function countAt(node: Node, managers: readonly Node[]): number {
   return managers.filter((manager) => siteOf(manager) === siteOf(node)).length
-}
-
-function isManager({ spec }: Node): boolean {
-  return spec.Role === 'manager'
 }
 
 function isDown({ status }: Node): boolean {

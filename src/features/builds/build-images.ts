@@ -24,6 +24,7 @@ import {
 import type { Platform } from '../../image/oci/platform.ts'
 import { familiarName } from '../../image/oci/reference.ts'
 import { MAX_LAYER_BYTES } from '../../image/unpack/layer-unpacker.ts'
+import type { BuiltImage } from './interfaces.ts'
 
 export interface PlainLayer {
   readonly diffId: Digest
@@ -43,12 +44,6 @@ interface AddOptions {
   readonly tags: readonly string[]
   readonly requester: Requester
   readonly signal: AbortSignal
-}
-
-interface AddedImage {
-  readonly id: string
-  readonly tags: readonly string[]
-  readonly warnings: readonly string[]
 }
 
 export class BuildImages {
@@ -83,7 +78,7 @@ export class BuildImages {
    * variants always get the same digest.
    * @throws STORAGE_CORRUPT if a layer does not match its diff ID; STORAGE_FULL, ABORTED …
    */
-  async add(variants: readonly PlainImage[], options: AddOptions): Promise<AddedImage> {
+  async add(variants: readonly PlainImage[], options: AddOptions): Promise<BuiltImage> {
     const { log, parts, local, lock, naming, publish, collect } = this.#components
     const tags = [...new Set(options.tags.map(parseNewName))]
     const settings = { ...naming(), signal: options.signal }

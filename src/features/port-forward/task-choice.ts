@@ -5,7 +5,6 @@ import { findService } from '../../api/lookup.ts'
 import { SwarmError, catching, ignoreCode } from '../../base/errors.ts'
 import { siteScope } from '../../network/servers/site-scope.ts'
 import { shownTasks } from '../../store/specs/standby.ts'
-import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 
@@ -17,7 +16,7 @@ import type { StoreView } from '../../store/view.ts'
  */
 export function runningTasks(components: ApiComponents, reference: string): [Task, ...Task[]] {
   const { store, nodeId } = requireManager(components)
-  const service = namedService(store, reference)
+  const service = catching(() => findService(store, reference), ignoreCode('NOT_FOUND'))
   const scope = service && siteScope(store, nodeId, service)
   const tasks = service
     ? shownTasks(store.find('tasks', 'serviceId', service.id))
@@ -42,10 +41,6 @@ export function runningTasks(components: ApiComponents, reference: string): [Tas
       : `${reference} has skein.locality=site and no running task at this node's site; ` +
         `name one of the tasks from: skein service ps ${name}`
   throw new SwarmError('FAILED_PRECONDITION', message)
-}
-
-function namedService(store: StoreView, reference: string): Service | undefined {
-  return catching(() => findService(store, reference), ignoreCode('NOT_FOUND'))
 }
 
 /** Accepts the same names as `exec`. A slot's name, such as `web.1`, follows its replacements. */

@@ -8,6 +8,7 @@
  */
 import { zstdCompressSync, zstdDecompressSync } from 'node:zlib'
 import { assert } from '../../base/assert.ts'
+import { whenAborted } from '../../base/deadline.ts'
 import { errorText, SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { AppendRequest, Message } from '../../raft/core/message.ts'
@@ -124,11 +125,10 @@ export class RaftTransport implements Transport {
       timeoutMs: SNAPSHOT_OPEN_TIMEOUT_MS,
       signal: options.signal,
     })
-    const onAbort = (): void => {
+    const abort = (): void =>
       stream.abort(new SwarmError('ABORTED', `snapshot to node ${to}: aborted`))
-    }
-    options.signal.addEventListener('abort', onAbort, { once: true })
-    if (options.signal.aborted) onAbort()
+    using held = new DisposableStack()
+    held.use(whenAborted(options.signal, abort))
     try {
       const responses = stream.source[Symbol.asyncIterator]()
       const offset = await readOffset(responses)
@@ -140,8 +140,6 @@ export class RaftTransport implements Transport {
     } catch (error) {
       stream.abort(error instanceof Error ? error : new Error(errorText(error)))
       throw error
-    } finally {
-      options.signal.removeEventListener('abort', onAbort)
     }
   }
 

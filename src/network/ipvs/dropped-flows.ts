@@ -15,7 +15,7 @@
  * `ip_vs_conn_uses_old_conntrack`.
  */
 import { canonicalAddress } from '../netlink/rtnetlink/address.ts'
-import type { FlushTarget } from '../nftables/difference.ts'
+import { carriesUdp, type FlushTarget } from '../nftables/difference.ts'
 import type { Frontend } from '../nftables/placement.ts'
 import { addressFamily, type VirtualServer } from '../interfaces.ts'
 import type { IpvsConfig } from './placement.ts'
@@ -48,10 +48,6 @@ function lostTargets(config: IpvsConfig | undefined): ReadonlySet<string> {
 
 function isDraining([, { options }]: readonly [string, TableDestination]): boolean {
   return options.weight === 0
-}
-
-function carriesUdp(frontend: Frontend): boolean {
-  return frontend.kind === 'vip' || frontend.protocol === 'udp'
 }
 
 /** Returns the address or port that the server's clients send to. */

@@ -132,7 +132,7 @@ function flushReason(
   return carriesUdp(before.frontend) && !wereFlushed ? 'draining' : undefined
 }
 
-function carriesUdp(frontend: Frontend): boolean {
+export function carriesUdp(frontend: Frontend): boolean {
   return frontend.kind === 'vip' || frontend.protocol === 'udp'
 }
 

@@ -7,10 +7,9 @@
  *
  * The replicated table is derived from the image store, so nothing is written while the two agree.
  */
-import { ignoreCode } from '../../base/errors.ts'
+import { within } from '../../base/deadline.ts'
 import type { Requester } from '../../identity/requester.ts'
 import type { Clock } from '../../base/clock.ts'
-import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import { isDigest } from '../../image/oci/digest.ts'
 import type { ImageStore } from '../../image/image-store.ts'
@@ -126,10 +125,9 @@ export class SwarmImageNames implements SwarmNames {
     this.#requester = requester ?? this.#requester
     this.#loop?.wake()
     if (this.#member.raft.leader !== undefined) {
-      using limit = deadline(this.#clock, PUBLISH_TIMEOUT_MS, 'image names')
       const { promise, resolve } = Promise.withResolvers<void>()
       this.#waiters.add(resolve)
-      await rejectOnAbort(limit.signal, promise).catch(ignoreCode('TIMED_OUT'))
+      await within(this.#clock, PUBLISH_TIMEOUT_MS, promise)
       this.#waiters.delete(resolve)
     }
     return (await this.#pendingActions()).length === 0

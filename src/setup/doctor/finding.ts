@@ -48,3 +48,7 @@ export function worstLevel(findings: readonly Finding[]): Level {
   if (findings.some((finding) => finding.level === 'fail')) return 'fail'
   return findings.some((finding) => finding.level === 'warn') ? 'warn' : 'pass'
 }
+
+export function formatMebibytes(bytes: number): string {
+  return `${Math.round(bytes / 1024 ** 2).toLocaleString('en')} MiB`
+}

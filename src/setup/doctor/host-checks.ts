@@ -5,7 +5,7 @@ import { dirname, join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { readCgroupInfo } from '../../runtime/oci/cgroup-info.ts'
 import { kernelLimitations } from '../../runtime/oci/unenforced-limits.ts'
-import { pass, warn, type Check, type Finding } from './finding.ts'
+import { formatMebibytes, pass, warn, type Check, type Finding } from './finding.ts'
 import { NO_LEASES } from './keeper-check.ts'
 import { readTextFile } from '../../base/json-file.ts'
 
@@ -119,10 +119,6 @@ async function readCgroupLimits({ proc, sys }: HostPaths): Promise<readonly Memo
     }
   }
   return found
-}
-
-function formatMebibytes(bytes: number): string {
-  return `${Math.round(bytes / 1024 ** 2).toLocaleString('en')} MiB`
 }
 
 async function checkOpenFiles(paths: HostPaths): Promise<Finding> {

@@ -10,7 +10,7 @@ import { CLEAR_TEXT_FILE } from '../../cluster/upgrade/clear-text.ts'
 import { MEMBERSHIP_FILE } from '../../cluster/membership-file.ts'
 import { FREE_BYTES_MIN } from '../../host/disk-space.ts'
 import { nearestExisting } from '../../host/files/nearest-existing.ts'
-import { fail, pass, warn, type Check, type Finding } from './finding.ts'
+import { fail, formatMebibytes, pass, warn, type Check, type Finding } from './finding.ts'
 
 /** Number and size of the timed writes. The size is one page of the log. */
 const SYNCS = 32
@@ -119,9 +119,4 @@ async function measureSyncTimes(clock: Clock, directory: string): Promise<number
     await file.close()
     await rm(path, { force: true })
   }
-}
-
-function formatMebibytes(bytes: number): string {
-  const text = Math.round(bytes / 1024 ** 2).toLocaleString('en')
-  return `${text} MiB`
 }

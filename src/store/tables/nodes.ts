@@ -237,7 +237,7 @@ function assertManagerRemains({ written, stored, allStored }: TableWrites<Node>)
   throw new SwarmError('FAILED_PRECONDITION', 'attempting to demote the last manager of the swarm')
 }
 
-function isManager(node: Node | undefined): boolean {
+export function isManager(node: Node | undefined): boolean {
   return node?.spec.Role === 'manager'
 }
 

@@ -12,7 +12,7 @@ import { ageText } from '../../../control/volumes/move-text.ts'
 import { driverOptions, localMounts, volumeNames } from '../../../control/model/task-volumes.ts'
 import type { Mesh } from '../../../mesh/interfaces.ts'
 import { anchoredPathOf } from '../../../store/specs/compose-mounts.ts'
-import type { Labels, MountSpec } from '../../../store/specs/spec.ts'
+import type { MountSpec } from '../../../store/specs/spec.ts'
 import { COPY_AGE_LABEL } from '../../../store/specs/volume-failover.ts'
 import { dataPolicy, type DataPolicy } from '../../../store/specs/data-policy.ts'
 import { includes, type VolumeVersion } from '../../../store/specs/volume-version.ts'
@@ -86,11 +86,8 @@ export class PairData {
   }
 
   get policy(): DataPolicy {
-    return dataPolicy({ Labels: this.labels })
-  }
-
-  get labels(): Labels | undefined {
-    return this.#components.store.get('services', this.#local.pair.serviceId)?.spec.Labels
+    const service = this.#components.store.get('services', this.#local.pair.serviceId)
+    return dataPolicy(service?.spec ?? {})
   }
 
   get takenMs(): number | undefined {
