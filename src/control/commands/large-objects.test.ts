@@ -158,3 +158,14 @@ test('a task’s estimate includes the secret keys that it receives when assigne
   })
   t.true(estimateBytes(task) >= estimateBytes({ ...task, secretKeys: Object.fromEntries(keys) }))
 })
+
+test('a decision that fits in no entry does not hold up the rest of the pass', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.start(1)
+  storeUnchecked(swarm, 'large', withEnvironment(serviceSpec('large', 2), 900_000))
+  await swarm.settle()
+  const plan = swarm.control.planner.emptyPlan()
+  t.false(plan.hasCapacityFor(swarm.tasks('large')))
+  t.false(plan.truncated)
+  t.regex(plan.unstorable.get('large'), /^too large to be stored/)
+})

@@ -202,17 +202,13 @@ export class Plan {
   }
 
   /**
-   * Whether the objects fit, along with `changes` desired-state changes or removals. An object too
-   * large for any transaction does not mark the plan as truncated, so it blocks nothing else.
+   * Whether the objects fit, along with `changes` desired-state changes or removals. If they are too
+   * large for any transaction, the plan is not marked as truncated, so they block nothing else.
    */
   hasCapacityFor(objects: readonly AnyObject[], changes = 0): boolean {
     let bytes = changes * SMALL_ACTION_BYTES
-    for (const object of objects) {
-      const size = this.#sizeOf(object)
-      if (size === undefined) return false
-      bytes += size
-    }
-    return this.#fits(objects.length + changes, bytes)
+    for (const object of objects) bytes += estimateBytes(object)
+    return this.#isStorable(objects[0], bytes) && this.#fits(objects.length + changes, bytes)
   }
 
   /** Plans the service, and optionally one slot, again at `atMs`, even if nothing is committed. */
@@ -287,8 +283,8 @@ export class Plan {
 
   /** Writes `object` if it fits, and returns whether it did. */
   maybePut<T extends TableName>(table: T, object: Tables[T]): boolean {
-    const bytes = this.#sizeOf(object)
-    if (bytes === undefined) return false
+    const bytes = estimateBytes(object)
+    if (!this.#isStorable(object, bytes)) return false
     const write = this.#overlay.of(table).get(object.id)
     if (!this.#fits(Number(write === undefined), bytes - (write?.bytes ?? 0))) return false
     this.#put(table, object.id, object, bytes)
@@ -335,17 +331,17 @@ export class Plan {
     return actions
   }
 
-  /** Returns undefined, and records why, if no transaction could hold the object. */
-  #sizeOf(object: AnyObject): number | undefined {
-    const bytes = estimateBytes(object)
+  /** Records the reason if no transaction could hold that many bytes. */
+  #isStorable(object: AnyObject | undefined, bytes: number): boolean {
     const problem = sizeProblem(bytes)
-    if (problem === undefined) return bytes
+    if (problem === undefined || object === undefined) return true
     this.unstorable.set('serviceId' in object ? object.serviceId : object.id, problem)
-    return undefined
+    return false
   }
 
   #fits(changes: number, bytes: number): boolean {
-    const { actionsMax = TRANSACTION_ACTIONS_MAX } = this.context
+    // A decision cannot be split, so the first one may exceed the limit of a pass.
+    const { actionsMax = TRANSACTION_ACTIONS_MAX } = this.#changes === 0 ? {} : this.context
     const fits = this.#changes + changes <= actionsMax && this.#bytes + bytes <= PLAN_BYTES_MAX
     if (!fits) this.#overflows += 1
     return fits

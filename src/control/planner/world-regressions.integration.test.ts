@@ -530,6 +530,31 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       ],
     ],
   },
+  'the source of a move loses its disk, and an operator has to choose the data': {
+    sites: 'aabb',
+    latencyMs: 35,
+    events: [
+      ['pause', 'n0'],
+      withData('db', [MOVE]),
+      wait(600),
+      ['exclude', 'n1'],
+      ['replace disk', 'n1'],
+      wait(70_000),
+    ],
+  },
+  'a service that shared a volume is rolled back from replicas per site': {
+    sites: 'aabb',
+    latencyMs: 35,
+    events: [
+      withData('web', []),
+      ['deploy', { name: 'db' }],
+      withData('app', []),
+      wait(600),
+      ['deploy', { name: 'app', labels: [PER_SITE, 'skein.update.first=node.id==n1'] }],
+      ['deploy', { name: 'dump' }],
+      ['rollback', 'app'],
+    ],
+  },
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {

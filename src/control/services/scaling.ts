@@ -44,8 +44,23 @@ export function planScaling(work: ServiceWork): void {
   if (isPerSite(plan.store, service.spec)) return fillSites(work)
   if (isJob(service.spec)) return fillJob(work)
   const missing = replicasOf(service.spec) - summary.occupied.size
-  if (missing > 0) fillReplicas(work, missing)
+  const displaced = displacedBySites(work)
+  if (displaced.length > 0) fill(work, displaced)
+  else if (missing > 0) fillReplicas(work, missing)
   else if (missing < 0) removeSurplus(work, -missing)
+}
+
+/**
+ * Returns the empty slots to which a rollback from replicas per site returns. Their data is on
+ * nodes without a site, so the sites got new slots, which then become surplus.
+ */
+function displacedBySites({ plan, service, summary }: ServiceWork): number[] {
+  const { siteSlots, previousSpec, updateStatus } = service
+  if (!siteSlots || !previousSpec || updateStatus?.state.startsWith('rollback') !== true) return []
+  if (!isPerSite(plan.store, previousSpec)) return []
+  const bound = new Set(siteSlots.flatMap(({ slots }) => slots))
+  const kept = slotsWithData(plan, service).slice(0, replicasOf(service.spec))
+  return kept.filter((number) => !bound.has(number) && !summary.occupied.has(number))
 }
 
 function fill(work: ServiceWork, [first, ...others]: readonly number[]): void {

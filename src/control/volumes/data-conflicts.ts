@@ -82,11 +82,24 @@ export function missingTrouble(data: SlotDataView): VolumeTrouble | undefined {
   const held = heldTask(store, tasks)
   const names = held ? missingVolumesOf(held) : current.volumes
   if (held?.status.err !== undefined) return choiceTrouble(data, held.status.err, names)
-  if (!isGone(store, current.nodeId) || !tasks.some(isPending) || data.move) return undefined
+  if (!tasks.some(isPending)) return undefined
+  if (hasLostSource(data)) {
+    const cause = `node ${current.hostname} no longer has ${formatVolumes(names)}`
+    return choiceTrouble(data, `waiting for its data: ${cause}`, names)
+  }
+  if (!isGone(store, current.nodeId) || data.move) return undefined
   if (data.policy.waitsBecause === undefined) return undefined
   const fate = record.isNodeRevoked ? 'was revoked' : 'has left the swarm'
   const home = `node ${current.hostname}, which has ${formatVolumes(names)}`
   return choiceTrouble(data, `waiting for its data: ${home}, ${fate}`, names)
+}
+
+/** A move keeps trying, because the disk may return. No task is on the node to report the loss. */
+function hasLostSource({ store, record, move, tasks }: SlotDataView): boolean {
+  if (move?.error === undefined || !tasks.every((task) => hasStopped(store, task))) return false
+  return claimsOf(record).some(({ name, version }) => {
+    return version !== undefined && !reportOf(store, record.current.nodeId, name)
+  })
 }
 
 /** Says what a task that waits for a node that is down could start on instead. */

@@ -153,7 +153,10 @@ export async function runScenario(
   }
   await heal(world, ...healing)
   await converge(world)
+  const nodeCount = swarm.store.list('nodes').length
   await rebalancing.assertEndsBalanced()
+  // The node that was added for rebalancing may also have got the tasks of other services.
+  if (swarm.store.list('nodes').length > nodeCount) await converge(world)
   data.assertSettled()
   await assertAtRest(world)
   await assertRemovable(world)
