@@ -83,17 +83,17 @@ test('addresses are allocated round-robin so that reuse is delayed', (t) => {
   const held = new Set<number>()
   let last: number | undefined
   for (let round = 0; round < 6; round += 1) {
-    last = nextAddress(subnet, { held, recent: new Set(), last })
+    last = nextAddress(subnet, { heldAddresses: held, recentAddresses: new Set() }, last)
     if (last !== undefined) held.add(last)
   }
   t.deepEqual([[...held], last], [[10, 11, 12, 13, 14], undefined])
   held.delete(11)
   held.delete(13)
-  const usage = { held, recent: new Set([11]), last: 14 }
-  t.is(nextAddress(subnet, usage), 13, 'a recently used address is skipped')
+  const usage = { heldAddresses: held, recentAddresses: new Set([11]) }
+  t.is(nextAddress(subnet, usage, 14), 13, 'a recently used address is skipped')
   held.add(13)
-  t.is(nextAddress(subnet, usage), 11, 'unless it is the only free one')
-  t.is(nextAddress(cidr('0.0.0.8/31'), { ...usage, held: new Set() }), undefined)
+  t.is(nextAddress(subnet, usage, 14), 11, 'unless it is the only free one')
+  t.is(nextAddress(cidr('0.0.0.8/31'), { ...usage, heldAddresses: new Set() }), undefined)
 })
 
 test('a finished task keeps its address while its node may restart it', (t) => {

@@ -12,7 +12,7 @@ import type { Network } from '../../store/tables/networks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { updateAction } from '../model/entry-size.ts'
-import { networkError } from '../model/spec-errors.ts'
+import { networkError } from '../model/messages.ts'
 import { driverOf, activeNetworks } from './networks.ts'
 
 /** Docker's name for the default ingress network. */

@@ -13,7 +13,7 @@ import {
 } from '../../base/ipv4.ts'
 import type { IpamConfig, NetworkSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
-import { networkError } from '../model/spec-errors.ts'
+import { networkError } from '../model/messages.ts'
 import { driverOf, assignsTaskAddresses, usedRanges } from './networks.ts'
 
 /** Shortest and longest prefix of a network's range. */

@@ -75,10 +75,10 @@ interface Definitions {
   readonly repositories: readonly string[]
   /** Kept apart from `objects`, where release 0.2.0 would fail on them. */
   readonly webhooks: readonly WebhookDefinition[]
-  readonly trust: RepositoryFiles | undefined
+  readonly trust?: RepositoryFiles
   /** The SPIFFE authority's keys are not saved, so a restore cannot revive revoked ones. */
-  readonly identity: IdentitySettings | undefined
-  readonly policy: PolicySpec | undefined
+  readonly identity?: IdentitySettings
+  readonly policy?: PolicySpec
   readonly bundles: readonly BundleRecord[]
   readonly channels: readonly SavedChannel[]
   /** The swarm's labels, which include the schedule of these backups. They are not restored. */
@@ -140,28 +140,21 @@ function saveService(store: StoreView, service: Service): object {
  */
 export function parseDefinitions(bytes: Uint8Array): Definitions {
   const value = unpack(bytes)
-  if (isRecord(value) && VERSIONS.includes(value['version']) && Array.isArray(value['objects'])) {
-    // The casts are safe: only `saveDefinitions` writes this data, and a backup is encrypted.
-    const repositories = (value['repositories'] ?? []) as readonly string[]
-    const webhooks = (value['webhooks'] ?? []) as readonly WebhookDefinition[]
-    const identity = (value['identity'] ?? undefined) as IdentitySettings | undefined
-    const trust = (value['trust'] ?? undefined) as RepositoryFiles | undefined
-    return {
-      objects: value['objects'] as readonly SavedObject[],
-      repositories,
-      trust,
-      webhooks,
-      identity,
-      policy: (value['policy'] ?? undefined) as PolicySpec | undefined,
-      bundles: (value['bundles'] ?? []) as readonly BundleRecord[],
-      channels: (value['channels'] ?? []) as readonly SavedChannel[],
-      labels: (value['labels'] ?? {}) as Labels,
-    }
+  if (
+    !isRecord(value) ||
+    !VERSIONS.includes(value['version']) ||
+    !Array.isArray(value['objects'])
+  ) {
+    const message = 'backup: written by a newer version of Skein; install that release'
+    throw new SwarmError('NEWER_FORMAT', message)
   }
-  throw new SwarmError(
-    'NEWER_FORMAT',
-    'backup: written by a newer version of Skein; install that release',
+  // Older releases leave some fields out, and a setting that does not exist is saved as null.
+  const saved = Object.entries(value).filter(
+    ([name, field]) => name !== 'version' && field !== null,
   )
+  const empty = { objects: [], repositories: [], webhooks: [], bundles: [], channels: [] }
+  // Only `saveDefinitions` writes this data, and a backup is encrypted, so it needs no validation.
+  return { ...empty, labels: {}, ...Object.fromEntries(saved) }
 }
 
 /** Returns the actions that must be applied before any service is restored. */

@@ -20,7 +20,7 @@ import { isCanaryNode, unpromotedSpec, isOnCanaryNode } from '../model/canaries.
 import { updateAction } from '../model/entry-size.ts'
 import { promoted, isFailedCanary } from '../services/canary-phase.ts'
 import { isJob } from '../model/service-mode.ts'
-import { intendedLabelKey, isKnownKey, maybeParseConstraints } from '../model/constraints.ts'
+import { intendedLabelKey, isKnownKey, parseConstraint } from '../model/constraints.ts'
 import { shouldRun } from '../model/task-state.ts'
 import { hostnameOf } from '../volumes/move-text.ts'
 import { hasSameTasks, rollbackTargetFields } from './rollback-target.ts'
@@ -119,8 +119,9 @@ export function canaryProblem(spec: ServiceSpec, current?: ServiceSpec): string 
       'everywhere; to run it after the canaries of a service, make it depend on that service'
     )
   }
-  const [constraint] = maybeParseConstraints([text]) ?? []
-  if (constraint === undefined) return `label ${CANARY_LABEL} "${text}" is not ${CANARY_VALUES}`
+  const constraint = parseConstraint(text)
+  if (typeof constraint === 'string')
+    return `label ${CANARY_LABEL} "${text}" is not ${CANARY_VALUES}`
   if (isKnownKey(constraint.key)) return undefined
   return (
     `label ${CANARY_LABEL} "${text}" can never match, because nodes have no property ` +

@@ -1,5 +1,5 @@
 /** Matches the limitations that nodes report with what services need. */
-import { byName, nameList } from '../../base/wording.ts'
+import { byName } from '../../base/wording.ts'
 import { JOURNALD } from '../../store/specs/log-driver.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { limitationsOf } from '../../store/tables/node-limitations.ts'
@@ -7,12 +7,10 @@ import type { Limitation, ServiceNeed } from '../../store/tables/node-limitation
 import type { Node } from '../../store/tables/nodes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { meetsPlacement } from '../model/constraints.ts'
+import { WARNING_NAMES_MAX, namedList } from '../model/messages.ts'
 import { overlaysOf } from './network-warnings.ts'
 import { enforcedRule, networkRules } from '../../policy/network/restrictions.ts'
 import { serviceWorkload } from '../../policy/workload.ts'
-
-/** Maximum number of nodes named in a warning. The rest are only counted. */
-const NAMES_MAX = 5
 
 export interface ServiceNeeds {
   /** The service's requirements for the nodes that run its tasks. */
@@ -62,6 +60,6 @@ export function limitationWarnings(store: StoreView, spec: ServiceSpec): readonl
   )
   return [...Map.groupBy(found, ({ text }) => text)].map(([text, group]) => {
     const names = group.map(({ node }) => node.description.hostname).toSorted(byName)
-    return `${names.length === 1 ? 'node' : 'nodes'} ${nameList(names, NAMES_MAX)}: ${text}`
+    return `${namedList('node', names, WARNING_NAMES_MAX)}: ${text}`
   })
 }

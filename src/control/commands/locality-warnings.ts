@@ -1,15 +1,14 @@
 /** Warns if `skein.locality` is missing, can have no effect, or would cut callers off. */
-import { byName, nameList } from '../../base/wording.ts'
+import { byName } from '../../base/wording.ts'
 import { LOCALITY_LABEL, localityOf } from '../../store/specs/locality.ts'
 import { SITE_LABEL, siteOf } from '../../store/specs/node-labels.ts'
 import { PER_SITE_LABEL, isPerSite } from '../../store/specs/site-replicas.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
+import { WARNING_NAMES_MAX, namedList } from '../model/messages.ts'
 import { isJob } from '../model/service-mode.ts'
 import { meetsPlacement } from '../model/constraints.ts'
 import { persistentMounts } from '../model/task-volumes.ts'
-
-const NAMES_MAX = 5
 
 export function localityWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
   const locality = localityOf(spec.Labels)
@@ -60,6 +59,6 @@ function uncoveredSites(store: StoreView, spec: ServiceSpec): string | undefined
   // Unlabelled nodes, such as the managers, often have no callers.
   const missing = [...sites.difference(covered)].filter((site) => site !== '').toSorted(byName)
   if (missing.length === 0) return undefined
-  const subject = `${missing.length === 1 ? 'site' : 'sites'} ${nameList(missing, NAMES_MAX)}`
+  const subject = namedList('site', missing, WARNING_NAMES_MAX)
   return `refuses all callers at ${subject}, where no node meets the service's constraints`
 }

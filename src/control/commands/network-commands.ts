@@ -19,11 +19,10 @@ import {
   assignsTaskAddresses,
   isPredefined,
 } from '../allocator/networks.ts'
+import { networkError } from '../model/messages.ts'
 import { hasStopped, isUp } from '../model/node-condition.ts'
-import { networkError } from '../model/spec-errors.ts'
 import { isStopping } from '../state/slots.ts'
 import { unfinishedUpdates, describeUpdate } from '../state/unfinished-updates.ts'
-import { shouldRun } from '../model/task-state.ts'
 import { assertSpecSize, updateAction } from '../model/entry-size.ts'
 import { hostnameOf } from '../volumes/move-text.ts'
 
@@ -61,7 +60,7 @@ export function createNetwork(
  */
 export function removeNetwork(store: StoreView, network: Network): Action[] {
   if (network.spec.Ingress === true) assertIngressUnused(store)
-  const stopping = stoppingTasksOn(store, network.id)
+  const stopping = tasksOn(store, network.id).filter((task) => isStopping(store, task))
   const canDefer = features(store).deferredNetworkRemoval
   const users = [
     ...listUsers(store, network.id),
@@ -82,9 +81,7 @@ export function removeNetwork(store: StoreView, network: Network): Action[] {
 
 /** Returns the networks in `networks` that are not in use. */
 export function unusedNetworks(store: StoreView, networks: readonly Network[]): readonly Network[] {
-  return networks.filter(({ id }) => {
-    return listUsers(store, id).length === 0 && stoppingTasksOn(store, id).length === 0
-  })
+  return networks.filter(({ id }) => listUsers(store, id).length + tasksOn(store, id).length === 0)
 }
 
 /** Maximum number of services, tasks and containers listed in a "network is in use" error. */
@@ -103,10 +100,9 @@ function listUsers(store: StoreView, id: string): string[] {
   const updates = unfinishedUpdates(store).filter(({ service, rollbackSpec }) => {
     return !serviceIds.has(service.id) && refersToNetwork(rollbackSpec)
   })
-  const tasks = tasksOn(store, id).filter((task) => {
-    const hasService = store.get('services', task.serviceId) !== undefined
-    return hasService && shouldRun(task) && !serviceIds.has(task.serviceId)
-  })
+  const tasks = tasksOn(store, id).filter(
+    (task) => !isStopping(store, task) && !serviceIds.has(task.serviceId),
+  )
   return [
     ...services.map((service) => `service ${service.spec.Name} (${service.id})`).toSorted(),
     ...updates.map(describeUpdate),
@@ -128,11 +124,6 @@ function tasksOn(store: Pick<StoreView, 'get' | 'list'>, id: string): Task[] {
   return store.list('tasks').filter((task) => uses(task.networks, id) && !hasStopped(store, task))
 }
 
-/** Returns the tasks on the network that are about to stop. */
-function stoppingTasksOn(store: Pick<StoreView, 'get' | 'list'>, id: string): Task[] {
-  return tasksOn(store, id).filter((task) => isStopping(store, task))
-}
-
 function uses(networks: readonly { networkId: string }[] | undefined, id: string): boolean {
   return (networks ?? []).some(({ networkId }) => networkId === id)
 }
@@ -143,11 +134,6 @@ function assertValidDriver(spec: NetworkSpec): void {
     const known = NETWORK_DRIVERS.join(', ')
     throw networkError(spec, `unknown driver "${driver}"; use one of ${known}`)
   }
-  assertDefaultIpam(spec)
-  if (assignsTaskAddresses({ spec })) assertValidParent(spec)
-}
-
-function assertDefaultIpam(spec: NetworkSpec): void {
   const ipam = spec.IPAM?.Driver ?? ''
   if (ipam !== '' && ipam !== 'default') {
     throw networkError(spec, `IPAM driver "${ipam}" is not supported`, 'UNIMPLEMENTED')
@@ -155,6 +141,7 @@ function assertDefaultIpam(spec: NetworkSpec): void {
   if (Object.keys(spec.IPAM?.Options ?? {}).length > 0) {
     throw networkError(spec, 'IPAM options are not supported', 'UNIMPLEMENTED')
   }
+  if (assignsTaskAddresses({ spec })) assertValidParent(spec)
 }
 
 /** Checks the requirements of a macvlan or ipvlan network. */

@@ -11,9 +11,7 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { meetsPlacement } from '../model/constraints.ts'
 import { resolveAttachments, findNetwork, isOverlay } from '../allocator/networks.ts'
-
-/** Maximum number of nodes named in a warning. The rest are only counted. */
-const NAMES_MAX = 5
+import { WARNING_NAMES_MAX } from '../model/messages.ts'
 
 /** Returns the overlay networks that a service's tasks join. */
 export function overlaysOf(store: StoreView, spec: ServiceSpec): readonly Network[] {
@@ -70,8 +68,9 @@ export function sctpWarnings(store: StoreView, spec: ServiceSpec): readonly stri
 }
 
 function hostnames(nodes: readonly Node[]): string {
-  const names = nodes.slice(0, NAMES_MAX).map(({ description }) => description.hostname)
+  const names = nodes.slice(0, WARNING_NAMES_MAX).map(({ description }) => description.hostname)
   return (
-    names.join(', ') + (nodes.length > NAMES_MAX ? ` and ${nodes.length - NAMES_MAX} more` : '')
+    names.join(', ') +
+    (nodes.length > WARNING_NAMES_MAX ? ` and ${nodes.length - WARNING_NAMES_MAX} more` : '')
   )
 }

@@ -20,9 +20,7 @@ import type { AllocatedPort } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import { resolveAttachments } from '../allocator/networks.ts'
 import { meetsPlacement } from '../model/constraints.ts'
-
-/** Maximum number of nodes named in a warning. The rest are only counted. */
-const NAMES_MAX = 5
+import { WARNING_NAMES_MAX } from '../model/messages.ts'
 
 /** Returns the first reason why an entry of the label cannot take effect. */
 export function portAddressProblem(store: StoreView, spec: ServiceSpec): string | undefined {
@@ -42,7 +40,7 @@ function entryProblem(entry: Publication, ports: readonly PortConfig[]): string 
   const matches = ports.filter((port) => isSamePort(port, entry.port)).length
   if (matches === 0) {
     const names = ports.map((port) => formatPublication({ port }))
-    const published = `the service publishes ${nameList(names, NAMES_MAX) || 'none'}`
+    const published = `the service publishes ${nameList(names, WARNING_NAMES_MAX) || 'none'}`
     const advice = 'change or remove the entry together with its port'
     return `label ${PUBLISH_LABEL}: ${text} matches no port (${published}); ${advice}`
   }
@@ -110,7 +108,7 @@ function unservedWarning(
   if (nodes.length === 0) return undefined
   const names = nodes.map(({ description }) => description.hostname).toSorted()
   const where =
-    nodes.length === store.list('nodes').length ? 'any node' : nameList(names, NAMES_MAX)
+    nodes.length === store.list('nodes').length ? 'any node' : nameList(names, WARNING_NAMES_MAX)
   const reason = `no address matches ${addresses.join(' or ')}`
   return `port ${formatPublication({ port })} is not served on ${where}: ${reason}`
 }

@@ -77,7 +77,7 @@ class OtherNodes {
     if ((isPerSite(store, service.spec) ? neighbours : eligible).length === 0) return false
     const tasks = store.find('tasks', 'serviceId', service.id).filter(shouldRun)
     if (wantsStandby(service.spec.Labels)) {
-      // A pair stays within its site, and has no protection while one of its halves moves.
+      // A pair stays within its site, and has no protection while one of its tasks is replaced.
       const hosts = neighbours.length === 1 ? [node, ...neighbours] : [node]
       if (tasks.some(({ nodeId }) => hosts.some(({ id }) => id === nodeId))) return false
     }

@@ -6,7 +6,7 @@ import { isOnHostNetwork } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { INGRESS_NETWORK, customIngress } from '../allocator/ingress.ts'
 import { resolveAttachments, usesHostOrNone } from '../allocator/networks.ts'
-import { serviceError } from '../model/spec-errors.ts'
+import { serviceError } from '../model/messages.ts'
 
 /** @throws INVALID_ARGUMENT, NOT_FOUND */
 export function assertValidNetworks(store: StoreView, spec: ServiceSpec): void {

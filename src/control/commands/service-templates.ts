@@ -5,7 +5,7 @@
  * a task gives only a warning, because nodes are often labelled after the service is deployed.
  */
 import { preconditionError } from '../../base/errors.ts'
-import { byName, nameList } from '../../base/wording.ts'
+import { byName } from '../../base/wording.ts'
 import { features, requiredRelease } from '../../store/features.ts'
 import type { FileReference } from '../../store/specs/file-references.ts'
 import { isNodeLabelProblem } from '../../store/specs/node-label-templates.ts'
@@ -24,15 +24,14 @@ import { noDataKeyError } from '../../store/tables/manager-keys.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
+import { serviceError, WARNING_NAMES_MAX, namedList } from '../model/messages.ts'
 import { replicasOf } from '../model/service-mode.ts'
 import { meetsPlacement } from '../model/constraints.ts'
-import { serviceError } from '../model/spec-errors.ts'
 import { shouldRun } from '../model/task-state.ts'
 import { contentOf } from './secret-commands.ts'
 
 /** Limits the tasks and the nodes that are tried, because each expansion blocks the daemon. */
 const SAMPLES_MAX = 16
-const NAMES_MAX = 5
 
 interface TemplateCheck {
   /** The service to update. It may keep its problems, so that it can still be scaled down. */
@@ -85,15 +84,15 @@ export function nodeLabelWarnings(store: StoreView, spec: ServiceSpec): readonly
   }
   const values = { ...sampleValues(spec), nodeLabels: { labels: {}, sampleLabel } }
   templateProblems(spec.TaskTemplate.ContainerSpec, values, fileReader(store, {}))
-  return [...required].slice(0, NAMES_MAX).flatMap((label) => {
+  return [...required].slice(0, WARNING_NAMES_MAX).flatMap((label) => {
     const names = eligibleNodes(store, spec)
       .filter((node) => node.spec.Availability !== 'drain' && !hasLabel(node, label))
       .map(({ description }) => description.hostname)
     if (names.length === 0) return []
-    const list = nameList(names.toSorted(byName), NAMES_MAX)
+    const list = namedList('node', names.toSorted(byName), WARNING_NAMES_MAX)
     const problem = `tasks cannot start there without the label ${JSON.stringify(label)}`
     const advice = 'a template reads it, so add it or exclude such nodes with a constraint'
-    return `${names.length === 1 ? 'node' : 'nodes'} ${list}: ${problem}; ${advice}`
+    return `${list}: ${problem}; ${advice}`
   })
 }
 

@@ -12,10 +12,10 @@ import type { Task } from '../../store/tables/tasks.ts'
 import { shouldRun } from '../model/task-state.ts'
 import {
   intendedLabelKey,
-  maybeParseConstraints,
   propertyReader,
   type Constraint,
   meetsConstraintExpressions,
+  parseConstraint,
 } from '../model/constraints.ts'
 import { rejectingFilters } from '../scheduler/filters.ts'
 import { hostPortKeys } from '../plan/node-usage.ts'
@@ -181,8 +181,9 @@ function constraints({ requirements, node }: Rejected): Finding[] {
   const expressions = new Set(requirements.task.spec.Placement?.Constraints ?? [])
   return [...expressions].flatMap((expression) => {
     const remove = { type: 'remove-constraint', expression } as const
-    const [constraint] = maybeParseConstraints([expression]) ?? []
-    if (constraint === undefined) return finding(`${expression} is invalid`, remove, EFFORT.rule)
+    const constraint = parseConstraint(expression)
+    if (typeof constraint === 'string')
+      return finding(`${expression} is invalid`, remove, EFFORT.rule)
     if (meetsConstraintExpressions([expression], node)) return []
     return {
       text: `needs ${expression}, but ${actualValue(constraint, node)}`,

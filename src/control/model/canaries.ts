@@ -3,7 +3,7 @@
  * (`services/canary-phase.ts`).
  *
  * Only the update itself creates tasks from the new spec, and only in slots that are on canary
- * nodes. Every other new task gets the promoted spec, and becomes a canary in turn if it lands on
+ * nodes. Every other new task gets the promoted spec, and becomes a canary later if it lands on
  * such a node. A replica therefore fails over as freely as it does outside an update.
  */
 import { canaryConstraint } from '../../store/specs/canary-labels.ts'

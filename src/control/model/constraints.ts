@@ -3,7 +3,7 @@
  * ignores case, a missing label counts as empty, and an unknown key never matches. The behaviour
  * follows SwarmKit's `manager/constraint/constraint.go`.
  */
-import { SwarmError, invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../../base/errors.ts'
 import { isInRange, parseIpv4, parseIpv4Range } from '../../base/ipv4.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -36,23 +36,23 @@ export interface Constraint {
  * @throws INVALID_ARGUMENT with Docker's message
  */
 export function parseConstraints(expressions: readonly string[]): readonly Constraint[] {
-  return expressions.map(parseConstraint)
+  return expressions.map(parseConstraint).map((result) => {
+    if (typeof result === 'string') throw invalidArgument(result)
+    return result
+  })
 }
 
-function parseConstraint(text: string): Constraint {
-  if (text.length > CONSTRAINT_LENGTH_MAX) {
-    throw invalidArgument(
-      `constraint is too long; the limit is ${CONSTRAINT_LENGTH_MAX} characters`,
-    )
-  }
+/** Returns the constraint, or the reason why it is invalid. */
+export function parseConstraint(text: string): Constraint | string {
+  if (text.length > CONSTRAINT_LENGTH_MAX)
+    return `constraint is too long; the limit is ${CONSTRAINT_LENGTH_MAX} characters`
   const operator = (['!=', '=='] as const).find((candidate) => text.includes(candidate))
-  if (operator === undefined) throw invalidArgument('constraint expected one operator from ==, !=')
+  if (operator === undefined) return 'constraint expected one operator from ==, !='
   const position = text.indexOf(operator)
   const key = text.slice(0, position).trim()
   const value = text.slice(position + operator.length).trim()
-  if (!KEY.test(key)) throw invalidArgument(`key '${key}' is invalid`)
-  if (!VALUE.test(value)) throw invalidArgument(`value '${value}' is invalid`)
-  return { key, operator, value }
+  if (!KEY.test(key)) return `key '${key}' is invalid`
+  return VALUE.test(value) ? { key, operator, value } : `value '${value}' is invalid`
 }
 
 /** The matcher for each list of expressions, which all replicas of a service share. */
@@ -77,26 +77,16 @@ export function expressionMatcher(expressions: readonly string[] | undefined): N
   if (!expressions?.length) return () => true
   let matcher = MATCHERS.get(expressions)
   if (matcher === undefined) {
-    const matchers = maybeParseConstraints(expressions)?.map(matcherOf) ?? [() => false]
+    const matchers = expressions.map(parseConstraint).map(matcherOf)
     matcher = (node) => matchers.every((matches) => matches(node))
     MATCHERS.set(expressions, matcher)
   }
   return matcher
 }
 
-/** Parses the constraints, or returns undefined if any is invalid. */
-export function maybeParseConstraints(
-  expressions: readonly string[],
-): readonly Constraint[] | undefined {
-  try {
-    return parseConstraints(expressions)
-  } catch (error) {
-    if (error instanceof SwarmError) return undefined
-    throw error
-  }
-}
-
-function matcherOf({ key, operator, value }: Constraint): NodeMatcher {
+function matcherOf(constraint: Constraint | string): NodeMatcher {
+  if (typeof constraint === 'string') return () => false
+  const { key, operator, value } = constraint
   const wantsEqual = operator === '=='
   if (key.toLowerCase() === 'node.ip') {
     const range = parseIpv4Range(value.includes('/') ? value : `${value}/32`)

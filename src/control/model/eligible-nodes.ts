@@ -35,16 +35,10 @@ export function meetsPlatforms(
   const { os, architecture } = node.description.platform
   const native = toGoArchitecture(architecture)
   const fallback = compatiblePlatforms ? ARCHITECTURES_32_BIT.get(native) : undefined
-  return requested.some(({ OS, Architecture = '' }) => {
+  return requested.some(({ OS = '', Architecture = '' }) => {
     const offered = toGoArchitecture(Architecture)
-    return matchesOrUnset(OS, os) && (matchesOrUnset(offered, native) || offered === fallback)
+    return matchesOrEmpty(OS, os) && (matchesOrEmpty(offered, native) || offered === fallback)
   })
-}
-
-function matchesOrUnset(requested: string | undefined, actual: string): boolean {
-  return (
-    requested === undefined || requested === '' || requested.toLowerCase() === actual.toLowerCase()
-  )
 }
 
 /** The 32-bit images that each kind of node can run (see `image/oci/platform.ts`). */
@@ -63,4 +57,8 @@ const GO_NAMES: ReadonlyMap<string, string> = new Map([
 
 function toGoArchitecture(architecture: string): string {
   return GO_NAMES.get(architecture) ?? architecture
+}
+
+function matchesOrEmpty(requested: string, actual: string): boolean {
+  return requested === '' || requested.toLowerCase() === actual.toLowerCase()
 }

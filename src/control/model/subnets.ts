@@ -34,30 +34,23 @@ export function hostCount({ size }: Ipv4Range): number {
   return Math.max(0, size - RESERVED_ADDRESSES)
 }
 
-/** The addresses in use in a node's subnet. */
-interface AddressUsage {
-  /** Addresses of tasks that are running or that their node may restart. Never reassigned. */
-  readonly held: Pick<ReadonlySet<number>, 'has'>
-  /**
-   * Addresses of finished tasks that are still in the store. They are reassigned only if no other
-   * address is free.
-   */
-  readonly recent: Pick<ReadonlySet<number>, 'has'>
-  /** The most recently assigned address. The search starts after it, which delays reuse. */
-  readonly last: number | undefined
-}
-
-/** Returns the next address for a task in `subnet`, or undefined if all are held. */
-export function nextAddress(subnet: Ipv4Range, usage: AddressUsage): number | undefined {
+/**
+ * Returns the next address for a task in `subnet`, or undefined if all are held. The search starts
+ * after `last`, which delays reuse. A recent address is returned only if no other one is free.
+ */
+export function nextAddress(
+  subnet: Ipv4Range,
+  usage: Record<'heldAddresses' | 'recentAddresses', Pick<ReadonlySet<number>, 'has'>>,
+  last?: number,
+): number | undefined {
   const first = subnet.base + 2
   const count = hostCount(subnet)
-  const { last } = usage
   const start = last !== undefined && last >= first && last - first < count ? last - first + 1 : 0
   let fallback: number | undefined
   for (let step = 0; step < count; step += 1) {
     const address = first + ((start + step) % count)
-    if (usage.held.has(address)) continue
-    if (!usage.recent.has(address)) return address
+    if (usage.heldAddresses.has(address)) continue
+    if (!usage.recentAddresses.has(address)) return address
     fallback ??= address
   }
   return fallback

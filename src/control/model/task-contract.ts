@@ -30,25 +30,15 @@ export function hasSameContract({ partition }: Task, spec: ServiceSpec): boolean
 /** Returns why the spec cannot have the contract that its label asks for, if it cannot. */
 export function contractProblem(spec: ServiceSpec): string | undefined {
   if (partitionContract(spec.Labels)?.mode !== 'single') return undefined
-  const conflict = modeConflict(spec) ?? orderConflict(spec)
-  return conflict && `label ${PARTITION_LABEL}=single ${conflict}`
-}
-
-function modeConflict(spec: ServiceSpec): string | undefined {
+  const subject = `label ${PARTITION_LABEL}=single cannot be used`
   const mode = serviceMode(spec)
-  if (mode === 'replicated') return undefined
-  return (
-    `cannot be used in ${mode} mode; use a replicated service, or ` +
-    `${PARTITION_LABEL}=stop:DURATION to stop the tasks of a node that is cut off`
-  )
-}
-
-function orderConflict({ UpdateConfig, RollbackConfig }: ServiceSpec): string | undefined {
-  const orders = { update: UpdateConfig?.Order, rollback: RollbackConfig?.Order }
+  if (mode !== 'replicated') {
+    const other = `${PARTITION_LABEL}=stop:DURATION to stop the tasks of a node that is cut off`
+    return `${subject} in ${mode} mode; use a replicated service, or ${other}`
+  }
+  const orders = { update: spec.UpdateConfig?.Order, rollback: spec.RollbackConfig?.Order }
   const [kind] = Object.entries(orders).find(([, order]) => order === 'start-first') ?? []
   if (kind === undefined) return undefined
-  return (
-    `cannot be used with the ${kind} order start-first, which runs two copies together; ` +
-    `use --${kind}-order stop-first (${kind}_config.order in a stack file)`
-  )
+  const advice = `use --${kind}-order stop-first (${kind}_config.order in a stack file)`
+  return `${subject} with the ${kind} order start-first, which runs two copies together; ${advice}`
 }

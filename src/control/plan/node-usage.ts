@@ -136,12 +136,7 @@ export class NodeUsage {
 
   /** Returns an address for a new task, or undefined if the subnet is full or missing. */
   freeAddress(last: number | undefined): number | undefined {
-    if (this.#subnet === undefined) return undefined
-    return nextAddress(this.#subnet, {
-      held: this.heldAddresses,
-      recent: this.recentAddresses,
-      last,
-    })
+    return this.#subnet && nextAddress(this.#subnet, this, last)
   }
 }
 

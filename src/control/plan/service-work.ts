@@ -81,10 +81,7 @@ class SlotNumbers {
 
 /** Returns the changed slots that have tasks, as they are in the plan. */
 export function changedSlots({ plan, service, slotKeys }: ServiceWork): Slot[] {
-  const slots: Slot[] = []
-  for (const key of slotKeys) {
-    const slot = plan.slots.get(service.id, key)
-    if (slot !== undefined) slots.push(slot)
-  }
-  return slots
+  return [...slotKeys]
+    .map((key) => plan.slots.get(service.id, key))
+    .filter((slot) => slot !== undefined)
 }

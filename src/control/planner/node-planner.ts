@@ -55,6 +55,8 @@ const SWEEP_INTERVAL_MS = 250
 /** Makes the interval longer in a swarm of more than 500 nodes. */
 const SWEEP_NODES_PER_MS = 2
 
+type Status = Node['status']
+
 /** Reports when each node was last reachable. */
 export interface Reachability {
   /**
@@ -93,9 +95,9 @@ export class NodePlanner {
   #checkIntervalMs = 0
   #nextSweepMs = -Infinity
 
-  constructor(reachability: Reachability, options: { readonly selfId: string }) {
+  constructor(reachability: Reachability, selfId: string) {
     this.#reachability = reachability
-    this.#selfId = options.selfId
+    this.#selfId = selfId
   }
 
   /**
@@ -272,18 +274,11 @@ export class NodePlanner {
   }
 }
 
-function setState(plan: Plan, node: Node, status: Node['status']): void {
-  plan.maybePut('nodes', {
-    ...node,
-    status: { ...outageFields(plan, node, status.state), ...status },
-  })
+function setState(plan: Plan, node: Node, status: Status): void {
+  plan.maybePut('nodes', { ...node, status: { ...outageOf(plan, node, status.state), ...status } })
 }
 
-function outageFields(
-  { store, context }: Plan,
-  node: Node,
-  state: Node['status']['state'],
-): Partial<Node['status']> {
+function outageOf({ store, context }: Plan, node: Node, state: Status['state']): Partial<Status> {
   if (!features(store).returningNodes || node.status.state === 'unknown') return {}
   if (state === node.status.state) return node.status
   const isReturning =

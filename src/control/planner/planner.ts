@@ -5,7 +5,7 @@
  * so that it never blocks the event loop for long, and leaves the rest to the next pass.
  *
  * The planner is synchronous and starts no timers, so it can run against the real store
- * (`control-loop.ts`) or against a copy with a virtual clock.
+ * (`control-plane.ts`) or against a copy with a virtual clock.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { wallTimeText, type Clock } from '../../base/clock.ts'
@@ -103,7 +103,7 @@ export class Planner {
     this.#components = components
     this.#limits = options.limits ?? PASS_LIMITS
     this.observations = new Observations(components.clock.monotonicMs())
-    this.#nodes = new NodePlanner(components.reachability, { selfId: options.nodeId })
+    this.#nodes = new NodePlanner(components.reachability, options.nodeId)
     this.#moves = new MovePlanner(components.store)
     this.#reports = new ReportPlanner(components.store)
     this.#scheduler = new Scheduler(this.#limits)
@@ -160,8 +160,7 @@ export class Planner {
     const taken = { nodeIds, slots: new Map() }
     this.#nodes.plan(plan, nodeIds)
     if (!this.#standbys.follow(plan)) return this.#planRest(plan, taken)
-    const reject = (): void => this.#restore(plan, taken)
-    return toPass(plan, reject)
+    return toPass(plan, () => this.#restore(plan, taken))
   }
 
   #planRest(plan: Plan, taken: Taken): Pass {
@@ -186,13 +185,12 @@ export class Planner {
     // The scheduler may have had no capacity to record why these services are blocked.
     if (plan.truncated) for (const serviceId of blocked.keys()) worklist.mark(serviceId)
     this.#isDirty = plan.truncated
-    const reject = (): void => {
+    return toPass(plan, () => {
       this.#restore(plan, taken)
       this.#reports.mark(volumeNames)
       this.#moves.mark(sourceIds)
       this.#scheduler.onRejected(scheduledIds)
-    }
-    return toPass(plan, reject)
+    })
   }
 
   close(): void {
@@ -306,9 +304,7 @@ export class Planner {
         this.#onReport(before, after)
         return
       case 'attachments':
-        for (const attachment of [before, after]) {
-          if (attachment !== undefined) this.#scheduler.onAttachment(attachment.nodeId)
-        }
+        for (const each of [before, after]) if (each) this.#scheduler.onAttachment(each.nodeId)
         return
       default:
       // No planner follows the other tables.

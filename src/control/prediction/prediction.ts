@@ -4,23 +4,15 @@
  * it.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import type { Clock } from '../../base/clock.ts'
-import type { Random } from '../../base/random.ts'
 import type { StoreImage } from '../../store/store.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { FailureCounts } from '../plan/observations.ts'
 import { ForkedStore, imageOf } from './forked-store.ts'
-import { Simulation, type RejectionOracle } from './simulation.ts'
+import { Simulation, type Components } from './simulation.ts'
 import { compareService, type ServiceChanges } from './task-changes.ts'
 
 /** How long a prediction may compute. After that, it reports the changes that it has found. */
 export const PREDICTION_LIMIT_MS = 20_000
-
-interface Components {
-  readonly clock: Pick<Clock, 'monotonicMs' | 'wallMs'>
-  readonly random: Random
-  readonly rejection?: RejectionOracle
-}
 
 interface Options {
   /** The leader's recent task failures, which affect the choice of nodes. */
@@ -102,7 +94,7 @@ export class Prediction {
   }
 
   #simulate(store: ForkedStore): Simulation {
-    return new Simulation({ ...this.#components, store }, this.#options.failures)
+    return new Simulation(store, this.#components, this.#options.failures)
   }
 
   /** Calls `step` until it returns false. Resolves to false if the time ran out first. */

@@ -34,8 +34,7 @@ import type { ForkedStore } from './forked-store.ts'
 /** Returns the reason why a node would reject a task, as far as the store tells. */
 export type RejectionOracle = (store: StoreView, query: TaskQuery) => string | undefined
 
-interface Components {
-  readonly store: ForkedStore
+export interface Components {
   readonly clock: Pick<Clock, 'monotonicMs' | 'wallMs'>
   readonly random: Random
   readonly rejection?: RejectionOracle
@@ -57,7 +56,11 @@ export class Simulation {
   readonly #wallMs: number
   #nowMs: number
 
-  constructor({ store, clock, random, rejection }: Components, failures: FailureCounts) {
+  constructor(
+    store: ForkedStore,
+    { clock, random, rejection }: Components,
+    failures: FailureCounts,
+  ) {
     this.#rejection = rejection
     this.store = store
     this.#nowMs = clock.monotonicMs()

@@ -56,6 +56,8 @@ export interface ServiceChanges {
   readonly unrelated: number
 }
 
+type VolumeChange = Pick<TaskChange, 'leftBehind' | 'copyTakenMs' | 'takenAlong'>
+
 interface SlotState {
   /** The task that occupies the slot on a node. */
   readonly placed?: Task | undefined
@@ -136,10 +138,7 @@ function describeChange(
   return before.specVersion === after.specVersion ? undefined : { action: 'reload', slot, from, to }
 }
 
-function describeVolumes(
-  { present, predicted }: Timelines,
-  task: Task,
-): Pick<TaskChange, 'leftBehind' | 'copyTakenMs' | 'takenAlong'> {
+function describeVolumes({ present, predicted }: Timelines, task: Task): VolumeChange {
   const before = findSlotData(present, task)?.current
   if (before === undefined || before.nodeId === task.nodeId) return {}
   if (present.get('tasks', task.id)?.standby !== undefined)
@@ -157,7 +156,7 @@ function describeTakeover(
   { present, predicted }: Pick<Timelines, 'present' | 'predicted'>,
   { nodeId }: Task,
   leftBehind: VolumeLocation,
-): Pick<TaskChange, 'leftBehind' | 'copyTakenMs' | 'takenAlong'> {
+): VolumeChange {
   // A primary that is up makes a final copy.
   if (isReady(predicted, leftBehind.nodeId)) return { takenAlong: leftBehind.volumes }
   const [copyTakenMs] = leftBehind.volumes.flatMap(

@@ -1,6 +1,6 @@
 /**
  * Predicts whether a task could be scheduled. A rolling update checks this before it waits for a
- * new task, stops an old task to make room for it, or moves on to the next slot.
+ * new task, stops an old task to make room for it, or continues with the next slot.
  */
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'

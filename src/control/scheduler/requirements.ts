@@ -10,7 +10,7 @@ import { type Task, isOnHostNetwork } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isOnTrial } from '../model/canaries.ts'
 import { type NodeMatcher, expressionMatcher } from '../model/constraints.ts'
-import { NodeUsage, hostPortKeys } from '../plan/node-usage.ts'
+import { type NodeUsage, hostPortKeys } from '../plan/node-usage.ts'
 
 /** The requirements of a group of identical tasks, computed once per group. */
 export interface TaskRequirements {

@@ -19,6 +19,7 @@ import type { CanaryPhase, Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isOnCanaryNode, isOnTrial } from '../model/canaries.ts'
+import { STATUS_NAMES_MAX } from '../model/messages.ts'
 import { isDrained, isNodePaused, isReady } from '../model/node-condition.ts'
 import type { Slot } from '../model/slot-index.ts'
 import { isUnassigned } from '../model/task-state.ts'
@@ -35,9 +36,6 @@ import { allowsNode } from '../volumes/partners.ts'
 
 /** Nothing is committed when a node that has not been marked as down is reachable again. */
 const CONTACT_RETRY_MS = 1_000
-
-/** The most nodes that a message names. */
-const NAMES_MAX = 10
 
 interface Status {
   readonly state: CanaryPhase['state']
@@ -100,7 +98,7 @@ function statusOf(
   const downIds = slots.flatMap((slot) => (slot.state === 'offline' ? slot.nodeId : []))
   const names = [...new Set([...downIds, ...silentIds])].map((id) => hostnameOf(plan, id))
   if (names.length > 0) {
-    const list = nameList(names.toSorted(byName), NAMES_MAX)
+    const list = nameList(names.toSorted(byName), STATUS_NAMES_MAX)
     return { state: 'offline', message: `waiting for offline or paused canary nodes: ${list}` }
   }
   if (slots.some(({ state }) => state === 'updating'))

@@ -8,7 +8,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { slotKeyOf } from '../model/slot-index.ts'
 import type { Plan } from '../plan/plan.ts'
-import { meetsConstraintExpressions } from '../model/constraints.ts'
+import { meetsPlacement } from '../model/constraints.ts'
 import { wouldFit } from '../scheduler/fit-check.ts'
 import { hostPortKeys } from '../plan/node-usage.ts'
 import { isPending, isStandby, isUnassigned, shouldRun } from '../model/task-state.ts'
@@ -57,11 +57,10 @@ function awaitedServiceIds(plan: Plan, serviceId: string): string[] {
 /** Returns the tasks that hold one of the ports, and whose successors will not need it there. */
 function outgoingHolders(plan: Plan, service: Service, ports: readonly string[]): Task[] {
   const isKept = portsOf(service).some((port) => ports.includes(port))
-  const constraints = service.spec.TaskTemplate.Placement?.Constraints
   return plan.tasksOfService(service.id).filter((task) => {
     if (!isActive(task) || !hostPortKeys(task).some((port) => ports.includes(port))) return false
     const node = plan.get('nodes', task.nodeId)
-    return !isKept || (node !== undefined && !meetsConstraintExpressions(constraints, node))
+    return !isKept || (node !== undefined && !meetsPlacement(service.spec.TaskTemplate, node))
   })
 }
 

@@ -58,7 +58,8 @@ export function reapOrphans(plan: Plan, tasks: readonly Task[]): void {
 /** Deletes a task that is marked for removal, or orphans one whose node has been removed. */
 function maybeReap(plan: Plan, task: Task): void {
   if (task.desiredState === 'remove') maybeDelete(plan, task)
-  else if (isAbandoned(plan, task)) orphanTask(plan, task)
+  else if (!isUnassigned(task) && !isTerminal(task.status.state) && !plan.get('nodes', task.nodeId))
+    orphanTask(plan, task)
 }
 
 function maybeDelete(plan: Plan, task: Task): void {
@@ -74,11 +75,6 @@ function mayHoldLease(plan: Plan, task: Task): boolean {
   const untilMs = plan.context.leases?.heldUntilMs(task) ?? 0
   if (untilMs > plan.context.nowMs) plan.requeueSlotAt(task, untilMs)
   return untilMs > plan.context.nowMs
-}
-
-function isAbandoned(plan: Plan, task: Task): boolean {
-  if (isUnassigned(task) || isTerminal(task.status.state)) return false
-  return plan.get('nodes', task.nodeId) === undefined
 }
 
 /**

@@ -9,12 +9,10 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
+import { STATUS_NAMES_MAX } from '../model/messages.ts'
 import { slotKeyOf } from '../model/slot-index.ts'
 import { shouldRun, withoutStandbys } from '../model/task-state.ts'
 import { isDirty } from './outdated-tasks.ts'
-
-/** The most nodes that a message names. */
-const NAMES_MAX = 10
 
 export function isFallback(task: Task): boolean {
   return task.lateSince !== undefined
@@ -42,5 +40,5 @@ export function nodesOfTasks(store: StoreView, tasks: readonly Task[]): Node[] {
 
 export function outstandingText(nodes: readonly Node[]): string {
   const names = nodes.map(({ description }) => description.hostname)
-  return `not yet updated on ${nameList(names, NAMES_MAX)}`
+  return `not yet updated on ${nameList(names, STATUS_NAMES_MAX)}`
 }

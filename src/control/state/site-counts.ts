@@ -9,15 +9,12 @@ import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { FormatSource } from '../../store/format.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
-import { nameList } from '../../base/wording.ts'
+import { STATUS_NAMES_MAX, namedList } from '../model/messages.ts'
 import { isJob, iterationOf, jobSize, replicasOf } from '../model/service-mode.ts'
 import { slotsAt } from '../model/site-slots.ts'
 import { siteState, sitesOf } from './site-state.ts'
 import { isDirty } from './outdated-tasks.ts'
 import { hasCompleted } from './slots.ts'
-
-/** The most sites that a message names. */
-const NAMES_MAX = 10
 
 export interface SiteCensus {
   readonly perSite: number
@@ -86,6 +83,5 @@ export function censusNote({
 }: Pick<SiteCensus, 'sites' | 'unavailable'>): string | undefined {
   if (sites.length === 0) return 'not running anywhere, because no site has a suitable node'
   if (unavailable.length === 0) return undefined
-  const noun = unavailable.length === 1 ? 'site' : 'sites'
-  return `waiting for ${noun} ${nameList(unavailable, NAMES_MAX)}, whose nodes are down or drained`
+  return `waiting for ${namedList('site', unavailable, STATUS_NAMES_MAX)}, whose nodes are down or drained`
 }

@@ -6,7 +6,6 @@
  * wait is over. Scheduled runs have their own check (`features/schedules/dependencies.ts`).
  */
 import { at } from '../../base/assert.ts'
-import { nameList } from '../../base/wording.ts'
 import {
   AFTER_LABEL,
   jobDependencies,
@@ -17,6 +16,7 @@ import type { Service } from '../../store/tables/services.ts'
 import { slotKey, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { serviceOnNode } from '../model/canaries.ts'
+import { STATUS_NAMES_MAX, namedList } from '../model/messages.ts'
 import { isLost } from '../model/node-condition.ts'
 import { isDirty } from './outdated-tasks.ts'
 import { isJob, iterationOf } from '../model/service-mode.ts'
@@ -25,9 +25,6 @@ import { shouldRun, withoutStandbys } from '../model/task-state.ts'
 import { countOf, siteCensus } from './site-counts.ts'
 import { siteOfSlot, slotsAt } from '../model/site-slots.ts'
 import { siteState } from './site-state.ts'
-
-/** The most sites that a message names. */
-const NAMES_MAX = 10
 
 export function awaitsDependency(store: StoreView, service: Service, slot: number): boolean {
   const site = siteOfSlot(store, service, slot)
@@ -65,7 +62,7 @@ export function dependencyWaits(
   const command = `skein service update --label-rm ${AFTER_LABEL} ${service.spec.Name}`
   return [...causes].map(([cause, alike]) => {
     const sites = alike.map(({ site }) => site)
-    const place = `${sites.length === 1 ? 'site' : 'sites'} ${nameList(sites, NAMES_MAX)}`
+    const place = namedList('site', sites, STATUS_NAMES_MAX)
     const { name } = at(alike, 0)
     const remedy =
       store.find('services', 'name', name).length > 0

@@ -32,11 +32,6 @@ export function listSlots(plan: Plan, service: Service): Slot[] {
   return slots.toSorted(bySlotOrder)
 }
 
-/** Whether the task ended on its own and will not be restarted. */
-function isFinished(task: Task): boolean {
-  return (task.status.state === 'complete' || hasFailed(task)) && !shouldRestart(task)
-}
-
 /** Whether the task has done its work, and will not be restarted. */
 export function hasCompleted(task: Task): boolean {
   return task.status.state === 'complete' && !shouldRestart(task)
@@ -60,7 +55,8 @@ export function finishedTask(slot: Slot): Task | undefined {
         handover !== undefined && specVersion > newest.specVersion && status.state === 'complete'
       )
     }) ?? newest
-  return isFinished(last) ? last : undefined
+  const hasEndedByItself = last.status.state === 'complete' || hasFailed(last)
+  return hasEndedByItself && !shouldRestart(last) ? last : undefined
 }
 
 /** Returns the tasks that keep the slot occupied. */
