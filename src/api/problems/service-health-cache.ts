@@ -4,6 +4,7 @@
  */
 import type { Clock } from '../../base/clock.ts'
 import { isGlobal } from '../../control/model/service-mode.ts'
+import { siteCensus } from '../../control/state/site-state.ts'
 import { plainVolumeNames } from '../../control/volumes/partners.ts'
 import { imageStatusOf } from '../../store/image-holders.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -17,7 +18,6 @@ import { updateHealth } from './update-problems.ts'
 import { shownTasks, wantsStandby, type TaskFilter } from '../../store/specs/standby.ts'
 import { isReportedHeld } from './held-problems.ts'
 import { isPerSite } from '../../store/specs/site-replicas.ts'
-import { siteCensus } from '../../control/state/site-counts.ts'
 import { isPending } from '../../control/model/task-state.ts'
 import { jobDependencies } from '../../store/specs/job-dependencies.ts'
 

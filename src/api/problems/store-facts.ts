@@ -2,7 +2,7 @@
 import { serviceCounts } from '../../control/commands/commands.ts'
 import { isJob, iterationOf } from '../../control/model/service-mode.ts'
 import { taskWait } from '../../control/slot/reason.ts'
-import { siteCensus } from '../../control/state/site-counts.ts'
+import { siteCensus } from '../../control/state/site-state.ts'
 import { startNotice } from '../../control/volumes/volume-notices.ts'
 import { isStillManager, type Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'

@@ -2,6 +2,12 @@
  * Converts services and their endpoints to Docker's API format.
  * Source: `npm run compare`: 254, 258, 356.
  */
+import {
+  censusNote,
+  siteCensus,
+  withCount,
+  type SiteCensus,
+} from '../../control/state/site-state.ts'
 import type { KnownCounts } from '../nodes/lost-contact.ts'
 import { unservedNodes } from '../../control/commands/port-addresses.ts'
 import { customIngress } from '../../control/allocator/ingress.ts'
@@ -24,12 +30,6 @@ import { specJson } from './service-spec-json.ts'
 import type { ObjectJson } from '../object-json.ts'
 import { outstandingNodes, outstandingText } from '../../control/state/late-slots.ts'
 import { canaryJson, type CanaryJson } from './canary-json.ts'
-import {
-  censusNote,
-  siteCensus,
-  withCount,
-  type SiteCensus,
-} from '../../control/state/site-counts.ts'
 
 export interface PortJson {
   readonly Protocol: string

@@ -1,4 +1,5 @@
 /** The `/services*` routes, except for logs. */
+import { withSiteCount } from '../../control/state/site-state.ts'
 import { features } from '../../store/features.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import { withRunOptions } from '../../store/specs/run-options.ts'
@@ -16,9 +17,12 @@ import { scheduleWarnings } from '../../control/commands/job-commands.ts'
 import { droppedOptionWarnings } from '../../control/commands/mounts.ts'
 import { pinAdvice, volumeLabelWarnings } from '../../control/volumes/volume-labels.ts'
 import { earlierVersionWarnings } from '../../control/commands/file-references.ts'
-import { limitationWarnings } from '../../control/commands/limitations.ts'
+import {
+  limitationWarnings,
+  networkWarnings,
+  sctpWarnings,
+} from '../../control/commands/limitations.ts'
 import { localityWarnings } from '../../control/commands/locality-warnings.ts'
-import { networkWarnings, sctpWarnings } from '../../control/commands/network-warnings.ts'
 import { portAddressWarnings } from '../../control/commands/port-addresses.ts'
 import {
   assertValidTemplates,
@@ -63,7 +67,6 @@ import { currentTaskFilter } from '../standbys/standby-view.ts'
 import { canaryWarnings } from '../../control/commands/canary-commands.ts'
 import { canaryRoutes } from './canary-routes.ts'
 import { assertSiteCountApplies, siteWarnings } from '../../control/commands/site-rules.ts'
-import { withSiteCount } from '../../control/state/site-counts.ts'
 
 const SERVICE_FILTERS = ['id', 'name', 'label', 'mode', 'runtime'] as const
 

@@ -1,5 +1,6 @@
 /** Recognises the updates that a deployment may skip. */
 import { isDeepStrictEqual } from 'node:util'
+import { totalCount } from '../../control/state/site-state.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -9,7 +10,6 @@ import { hasSchedule } from '../../store/specs/job-schedule.ts'
 import { withNetworkIds } from '../../control/allocator/networks.ts'
 import { serviceSpecChanges } from '../dry-run/spec-changes.ts'
 import { withEffectiveCount } from '../../control/state/autoscaled-count.ts'
-import { totalCount } from '../../control/state/site-counts.ts'
 
 /** Whether an update would change nothing. It would still resume or clear an update that failed. */
 export function isUnchangedService(store: StoreView, service: Service, next: ServiceSpec): boolean {

@@ -10,13 +10,14 @@ import {
   restoreRepositories,
   saveDefinitions,
   parseDefinitions,
+  restoreChannel,
+  type SavedChannel,
 } from '../../control/commands/backup.ts'
 import {
   createWebhook,
   webhookFormat,
   type WebhookDefinition,
 } from '../../control/commands/webhook-commands.ts'
-import { restoreChannel, type SavedChannel } from '../../control/commands/channel-commands.ts'
 import { channelId } from '../../store/tables/channels.ts'
 import { resumeService } from '../../control/volumes/restored-volumes.ts'
 import { requiredFormat } from '../../store/features.ts'

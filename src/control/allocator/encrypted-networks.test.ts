@@ -2,8 +2,8 @@
 import test from 'ava'
 import { serviceSpec, nodeDraft } from '../../store/testing/fixtures.ts'
 import type { NetworkSpec } from '../../store/specs/spec.ts'
+import { networkWarnings } from '../commands/limitations.ts'
 import { createNetwork } from '../commands/network-commands.ts'
-import { networkWarnings } from '../commands/network-warnings.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 
 const SAFE: NetworkSpec = { Name: 'safe', Options: { encrypted: '' } }

@@ -22,10 +22,11 @@ import { invalidLabels } from '../../store/specs/service-labels.ts'
 import type { Labels, NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import { readAuthority } from '../../store/spiffe-authority.ts'
 import type { BundleRecord } from '../../store/tables/bundles.ts'
+import { channelId, type Channel } from '../../store/tables/channels.ts'
 import type { FileRotation } from '../../store/tables/file-rotation.ts'
 import type { IdentitySettings } from '../../store/tables/identity-authority.ts'
 import { POLICY_ID, type PolicySpec } from '../../store/tables/policy.ts'
-import { CONTENT } from '../../store/tables/secrets.ts'
+import { CONTENT, sealedContent, unsealed } from '../../store/tables/secrets.ts'
 import type { SavedVolumes, Service } from '../../store/tables/services.ts'
 import { TRUST_REPOSITORY_ID, type RepositoryFiles } from '../../store/tables/trust.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
@@ -33,7 +34,6 @@ import type { StoreView } from '../../store/view.ts'
 import { activeNetworks, withNetworkTargets } from '../allocator/networks.ts'
 import { isJob, completedCount } from '../model/service-mode.ts'
 import { awaitedVolumes, holdAdvice, holdReason, saveVolumes } from '../volumes/restored-volumes.ts'
-import { saveChannel, type SavedChannel } from './channel-commands.ts'
 import { createService } from './commands.ts'
 import { createNetwork } from './network-commands.ts'
 import { createFile, type FileSpec } from './secret-commands.ts'
@@ -245,4 +245,36 @@ function withMappedIds(
     { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } },
     mapId,
   )
+}
+
+export interface SavedChannel extends Pick<Channel, 'spec' | 'revision'> {
+  readonly deployedRevision: number
+  readonly failed: readonly string[]
+  readonly content: Uint8Array
+}
+
+/** An update in progress is not saved, so the restored swarm deploys its stack again. */
+function saveChannel(channel: Channel): SavedChannel {
+  const { spec, revision, status } = channel
+  const deployedRevision = status.update === undefined ? status.revision : 0
+  return {
+    spec,
+    revision,
+    deployedRevision,
+    failed: status.failed,
+    content: sealedContent(channel),
+  }
+}
+
+export function restoreChannel(saved: SavedChannel): Action {
+  const { spec, revision, deployedRevision, failed, content } = saved
+  const object = {
+    id: channelId(spec.Name),
+    spec,
+    revision,
+    request: { serial: 0, isDownloadOnly: false },
+    status: { answered: 0, revision: deployedRevision, failed },
+    ...unsealed(content),
+  }
+  return { type: 'create', table: 'channels', object }
 }

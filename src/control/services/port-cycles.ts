@@ -12,8 +12,7 @@ import { meetsPlacement } from '../model/constraints.ts'
 import { wouldFit } from '../scheduler/fit-check.ts'
 import { hostPortKeys } from '../plan/node-usage.ts'
 import { isPending, isStandby, isUnassigned, shouldRun } from '../model/task-state.ts'
-import type { ServiceContext } from '../plan/service-work.ts'
-import type { SlotProgress } from '../plan/update-progress.ts'
+import type { ServiceContext, SlotProgress } from '../plan/service-work.ts'
 
 /** Returns the slot to stop if the update is part of a cycle, and no replica is down yet. */
 export function slotInPortCycle(

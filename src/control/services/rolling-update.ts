@@ -40,7 +40,13 @@ import { awaitsPromotion } from '../state/slot-spec.ts'
 import { canarySlot } from './canary-phase.ts'
 import { slotInPortCycle } from './port-cycles.ts'
 import { isJob } from '../model/service-mode.ts'
-import { changedSlots, type ServiceContext, type ServiceWork } from '../plan/service-work.ts'
+import {
+  changedSlots,
+  type ServiceContext,
+  type ServiceWork,
+  UpdateProgress,
+  type SlotProgress,
+} from '../plan/service-work.ts'
 import { newTaskContract } from '../model/task-contract.ts'
 import {
   isUpdateFailure,
@@ -50,7 +56,6 @@ import {
   type UpdateContext,
   hasFailedSlot,
 } from './update-outcome.ts'
-import { UpdateProgress, type SlotProgress } from '../plan/update-progress.ts'
 import {
   updateSettings,
   isInProgress,

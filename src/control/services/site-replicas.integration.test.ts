@@ -11,6 +11,7 @@ import { parseDefinitions, restoreDefinition, saveDefinitions } from '../command
 import { removeNode, removeService, serviceCounts } from '../commands/commands.ts'
 import { assertSiteCountApplies, siteWarnings } from '../commands/site-rules.ts'
 import { isPending, isStandby, shouldRun } from '../model/task-state.ts'
+import { censusNote, siteCensus } from '../state/site-state.ts'
 import { FakeSite, STANDBY } from '../testing/fake-site.ts'
 import { Shops, perSite } from '../testing/shop-fixture.ts'
 import { perNode, withImage, withTemplate } from '../testing/specs.ts'
@@ -18,7 +19,6 @@ import { HOURLY, MOVE, PIN, database } from '../testing/volume-fixture.ts'
 import { resumeService } from '../volumes/restored-volumes.ts'
 import { acceptNotices, chooseVolumes } from '../volumes/volume-choices.ts'
 import { findNotice } from '../testing/notices.ts'
-import { censusNote, siteCensus } from '../state/site-counts.ts'
 
 const WEB = perSite(serviceSpec('web', 1), 1)
 const JOB = { Mode: { ReplicatedJob: {} } }

@@ -12,8 +12,7 @@ import { hasFailedReload, isReloading } from '../state/config-reload.ts'
 import { isDormant } from '../slot/device-waits.ts'
 import { isFallback } from '../state/late-slots.ts'
 import { belongsToUpdate } from '../state/outdated-tasks.ts'
-import type { ServiceContext } from '../plan/service-work.ts'
-import type { UpdateProgress } from '../plan/update-progress.ts'
+import type { ServiceContext, UpdateProgress } from '../plan/service-work.ts'
 import { type UpdateSettings, isRollingBack, withUpdateStatus } from '../model/update-settings.ts'
 
 /** The state needed to judge the slots of one service against one state of the plan. */

@@ -14,7 +14,7 @@ import {
 import { withReplicas } from '../../store/specs/replicas.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { replicasOf, serviceMode } from '../model/service-mode.ts'
-import { withSiteCount } from './site-counts.ts'
+import { withSiteCount } from './site-state.ts'
 
 /** Returns the spec's policy, if any. Older releases stored the label without checking it. */
 export function autoscalePolicyOf(

@@ -22,9 +22,8 @@ import { isDirty } from './outdated-tasks.ts'
 import { isJob, iterationOf } from '../model/service-mode.ts'
 import { isSameTemplate } from '../model/task-template.ts'
 import { shouldRun, withoutStandbys } from '../model/task-state.ts'
-import { countOf, siteCensus } from './site-counts.ts'
 import { siteOfSlot, slotsAt } from '../model/site-slots.ts'
-import { siteState } from './site-state.ts'
+import { siteState, countOf, siteCensus } from './site-state.ts'
 
 export function awaitsDependency(store: StoreView, service: Service, slot: number): boolean {
   const site = siteOfSlot(store, service, slot)

@@ -1,7 +1,7 @@
 /** Names the sites and nodes that a stack's version has yet to reach. */
 import { byName } from '../../../base/wording.ts'
 import { outstandingNodes, outstandingText } from '../../../control/state/late-slots.ts'
-import { censusNote, siteCensus } from '../../../control/state/site-counts.ts'
+import { censusNote, siteCensus } from '../../../control/state/site-state.ts'
 import { siteOf } from '../../../store/specs/node-labels.ts'
 import { STACK_LABEL } from '../../../store/specs/spec.ts'
 import type { Session } from './session.ts'

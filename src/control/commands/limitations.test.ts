@@ -1,7 +1,7 @@
 import test from 'ava'
 import { Store } from '../../store/store.ts'
 import { nodeDraft, serviceSpec, writeTo } from '../../store/testing/fixtures.ts'
-import { sctpWarnings } from './network-warnings.ts'
+import { sctpWarnings } from './limitations.ts'
 
 function createStore(...balancers: readonly string[]): Store {
   const store = new Store()
