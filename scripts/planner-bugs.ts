@@ -47,7 +47,7 @@ const BUGS: Readonly<Record<string, SourceEdit>> = {
   },
   /** An update replaces the slots outside the canary nodes before its promotion. */
   'promotion-ignored': {
-    path: 'src/control/slot/canary-slots.ts',
+    path: 'src/control/state/slot-spec.ts',
     find: /if \(service\.canary === undefined\) return false/,
     replacement: 'return false',
   },
