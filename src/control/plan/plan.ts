@@ -17,7 +17,6 @@ import {
 } from '../../store/tables.ts'
 import {
   compareTaskStates,
-  slotKey,
   type Task,
   type TaskState,
   type TaskStatus,
@@ -29,7 +28,7 @@ import { PLAN_BYTES_MAX, toDraft, sizeProblem, estimateBytes } from '../model/en
 import { Allocations } from './allocations.ts'
 import { Indexes } from './indexes.ts'
 import { SlotIndex, slotKeyOf, type SlotKey } from '../model/slot-index.ts'
-import { isPending, isUnassigned, withoutStandbys } from '../model/task-state.ts'
+import { isPending, isUnassigned } from '../model/task-state.ts'
 import { Observations } from './observations.ts'
 import type { Timer } from './worklist.ts'
 
@@ -166,11 +165,6 @@ export class Plan {
   tasksOfNode(nodeId: string): Task[] {
     const stored = this.store.find('tasks', 'nodeId', nodeId)
     return this.#merge('tasks', stored, (task) => task.nodeId === nodeId)
-  }
-
-  /** Returns the tasks in the same slot as `task`, ignoring standbys and this plan's changes. */
-  tasksOfSlot(task: Task): Task[] {
-    return withoutStandbys(this.store.find('tasks', 'slot', slotKey(task)))
   }
 
   /** Returns the task with its volume options decrypted. The result must never be written back. */

@@ -7,6 +7,7 @@ import {
   type SlotVolumes,
   type VolumeClaim,
   type VolumeCopy,
+  type VolumeLocation,
 } from '../../store/tables/slot-volumes.ts'
 import { lacksData } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy, type StoredVolume } from '../../store/tables/volumes.ts'
@@ -27,6 +28,7 @@ import {
   substituteVolumeId,
 } from '../volumes/claims.ts'
 import { ON_NEW_NODE, locationOn, withFields, withoutCopies } from '../volumes/copy-records.ts'
+import { hostnameOf } from '../volumes/move-text.ts'
 import { noteKeptVolume } from '../volumes/pair-volumes.ts'
 import { onRejoinedNode } from '../volumes/reported-volumes.ts'
 import { dataOfRecord } from '../volumes/slot-data.ts'
@@ -114,7 +116,10 @@ function maybeUpdate(plan: Plan, before: SlotVolumes, removed: readonly StoredVo
   for (const report of removed) record = afterRemoval(store, record, report)
   const claims = claimsOf(record).map((claim) => advanced(store, record, claim, isPaired))
   if (!isDeepStrictEqual(claims, claimsOf(record))) record = { ...record, claims }
-  record = withRejoinedLocations(store, withoutForeignCopies(store, withoutReplaced(plan, record)))
+  const abandoned = record.abandoned
+    .filter((location) => !isOverwritten(plan, record, location))
+    .map((location) => rejoined(store, record, location))
+  record = withoutForeignCopies(store, { ...record, abandoned })
   if (isDeepStrictEqual(record, before)) return true
   if (record.serviceId === '' && record.claims?.length === 0 && record.earlier === undefined) {
     if (!plan.hasCapacity()) return false
@@ -235,31 +240,23 @@ function withoutForeignCopies(store: StoreView, record: SlotVolumes): SlotVolume
   return withFields(record, { copies })
 }
 
-/** Forgets abandoned data once its node reports a copy of the current data in its place. */
-function withoutReplaced(plan: Plan, record: SlotVolumes): SlotVolumes {
-  const isReplaced = (nodeId: string, name: string): boolean => {
-    const [own, copy] = [record.current.nodeId, nodeId].map((id) => reportOf(plan.store, id, name))
-    if (own?.state !== 'live' || copy?.state !== 'copy' || !isUp(plan, nodeId)) return false
+/** Whether the node of abandoned data now reports a copy of the current data in its place. */
+function isOverwritten(plan: Plan, { current }: SlotVolumes, old: VolumeLocation): boolean {
+  return old.volumes.every((name) => {
+    const [own, copy] = [current, old].map(({ nodeId }) => reportOf(plan.store, nodeId, name))
+    if (own?.state !== 'live' || copy?.state !== 'copy' || !isUp(plan, old.nodeId)) return false
     return copy.version.branch === own.version.branch && includes(own.version, copy.version)
-  }
-  const abandoned = record.abandoned.filter(({ nodeId, volumes }) => {
-    return !volumes.every((name) => isReplaced(nodeId, name))
   })
-  return { ...record, abandoned }
 }
 
 /** Follows abandoned data to the new ID of a node that has joined again. */
-function withRejoinedLocations(store: StoreView, record: SlotVolumes): SlotVolumes {
-  const abandoned = record.abandoned.map((location) => {
-    if (!isGone(store, location.nodeId)) return location
-    const holder = location.volumes
-      .flatMap((name) => reportsNamed(store, name))
-      .find(({ nodeId, state }) => {
-        if (state !== 'live' || isGone(store, nodeId) || nodeId === record.current.nodeId)
-          return false
-        return store.get('nodes', nodeId)?.description.hostname === location.hostname
-      })
-    return holder === undefined ? location : { ...location, nodeId: holder.nodeId }
+function rejoined(store: StoreView, record: SlotVolumes, old: VolumeLocation): VolumeLocation {
+  const reports = isGone(store, old.nodeId)
+    ? old.volumes.flatMap((n) => reportsNamed(store, n))
+    : []
+  const holder = reports.find(({ nodeId, state }) => {
+    if (state !== 'live' || isGone(store, nodeId) || nodeId === record.current.nodeId) return false
+    return hostnameOf(store, nodeId) === old.hostname
   })
-  return { ...record, abandoned }
+  return holder === undefined ? old : { ...old, nodeId: holder.nodeId }
 }

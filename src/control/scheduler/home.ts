@@ -1,5 +1,4 @@
 /** Whether a task can run on its home, the node that `volume-placement.ts` has bound it to. */
-import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { VolumeLocation } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -37,29 +36,21 @@ export interface Home extends VolumeLocation {
 
 export function homeAt(plan: Plan, service: Service, task: Task, location: VolumeLocation): Home {
   const node = plan.get('nodes', location.nodeId)
-  return { ...location, ...findObstacle(plan, service, task, node) }
-}
-
-function findObstacle(
-  plan: Plan,
-  service: Service,
-  task: Task,
-  node: Node | undefined,
-): Pick<Home, 'obstacle' | 'isTemporary' | 'lacksCapacity'> {
-  if (node === undefined) return { obstacle: 'the node has been removed' }
-  if (node.status.state === 'down') return { obstacle: 'the node is down' }
-  if (node.spec.Availability === 'drain') return { obstacle: 'the node is drained' }
+  if (node === undefined) return { ...location, obstacle: 'the node has been removed' }
+  if (node.status.state === 'down') return { ...location, obstacle: 'the node is down' }
+  if (node.spec.Availability === 'drain') return { ...location, obstacle: 'the node is drained' }
   // Standbys make room for the task (`demands.ts`).
   const isStaying = (other: Task): boolean =>
     shouldRun(other) && !isStandby(other) && !isSameSlot(task, other)
   const requirements = buildRequirements(task, service, plan.store)
   const usage = measureNode(plan, node, isStaying)
   const obstacle = rejectionReason(requirements, usage)
-  if (obstacle === undefined) return { obstacle }
+  if (obstacle === undefined) return { ...location, obstacle }
   const filters = rejectingFilters(requirements, usage).filter(
     ({ name }) => name !== 'availability',
   )
   return {
+    ...location,
     obstacle,
     isTemporary: filters.every((filter) => filter === devices || filter === disk),
     lacksCapacity: filters.every((filter) => filter === disk || LOAD_FILTERS.includes(filter)),
@@ -100,13 +91,11 @@ export function reservedNodeId(plan: Plan, task: Task, home: Home): string | und
   return isHeld ? undefined : nodeId
 }
 
-/** Explains, for `service ps`, why a task is waiting for its home. */
-export function waitingReason(home: Home): string {
-  return home.reason ?? `${waitingFor(home)}: ${home.obstacle ?? STILL_STOPPING}`
-}
-
-export function waitingFor({ hostname, volumes }: VolumeLocation): string {
-  return `waiting for node ${hostname}, which has ${formatVolumes(volumes)}`
+/** Explains, for `service ps`, why a task is waiting for its home, and which setting makes it. */
+export function waitingReason(home: Home, setting?: string): string {
+  const subject = `waiting for node ${home.hostname}, which has ${formatVolumes(home.volumes)}`
+  const cause = setting === undefined ? '' : ` (${setting})`
+  return home.reason ?? `${subject}${cause}: ${home.obstacle ?? STILL_STOPPING}`
 }
 
 /**

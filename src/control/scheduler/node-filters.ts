@@ -21,7 +21,7 @@ import { isAtSite } from '../model/site-slots.ts'
 import { isSingle } from '../model/task-state.ts'
 import { formatVolumes, persistentMounts, volumeNames } from '../model/task-volumes.ts'
 import type { NodeUsage } from '../plan/node-usage.ts'
-import { isForeignVolume } from '../volumes/site-volumes.ts'
+import { isForeignVolume } from '../volumes/reported-volumes.ts'
 import type { Filter, TaskRequirements } from './requirements.ts'
 
 export const devices: Filter = {

@@ -32,7 +32,7 @@ import { allowsNode, canGather, partnersOf, type Partner } from '../volumes/part
 import { returnWait } from '../volumes/returning-nodes.ts'
 import { dataOfTask, policyOf, type TaskData } from '../volumes/slot-data.ts'
 import { hasLocalData, liveTasks, locationOf, tasksOfSlot } from '../volumes/volume-records.ts'
-import { STILL_STOPPING, homeAt, waitingFor, type Home } from './home.ts'
+import { STILL_STOPPING, homeAt, waitingReason, type Home } from './home.ts'
 
 /** Returns the task's home, or undefined if the task may be assigned to any node. */
 export function findHome(plan: Plan, service: Service, task: Task): Home | undefined {
@@ -94,7 +94,7 @@ class HomeSearch {
     }
     if (mayLeave(data, home)) return this.#nextHome(data, home)
     const isPinned = home.obstacle && !home.isTemporary && policy.onDrain === 'wait'
-    return isPinned ? { ...home, reason: waitText(home, policy.waitsBecause) } : home
+    return isPinned ? { ...home, reason: waitingReason(home, policy.waitsBecause) } : home
   }
 
   /** Returns where a task continues that cannot use its home, or undefined to start it empty. */
@@ -123,7 +123,7 @@ class HomeSearch {
     const tooOld = this.usableCopy(data, Infinity)
     const limit = `${COPY_AGE_LABEL}=${ageText(policy.maxCopyAgeMs)}`
     const note = tooOld ? `, and ${copyText(store, record, tooOld.nodeId)} exceeds ${limit}` : ''
-    return { ...home, reason: waitText(home, policy.waitsBecause) + note }
+    return { ...home, reason: waitingReason(home, policy.waitsBecause) + note }
   }
 
   /** Returns the home while its node is down, until the task has waited for the failover delay. */
@@ -137,7 +137,7 @@ class HomeSearch {
     // The leader has not observed a task that this plan has created.
     const leftMs = store.get('tasks', id) ? delayMs - waitedMs : delayMs
     if (leftMs <= 0) return undefined
-    const reason = waitText(home, `${FAILOVER_DELAY_LABEL}=${ageText(delayMs)}`)
+    const reason = waitingReason(home, `${FAILOVER_DELAY_LABEL}=${ageText(delayMs)}`)
     return { ...home, reason, retryAtMs: nowMs + leftMs }
   }
 
@@ -349,8 +349,4 @@ function isSuitable({ obstacle }: Home): boolean {
 /** Keeps the task pending, whether or not the node could run it. */
 function heldAt(location: VolumeLocation, reason: string): Home {
   return { ...location, obstacle: reason, reason }
-}
-
-function waitText(home: Home, setting: string | undefined): string {
-  return `${waitingFor(home)} (${setting}): ${home.obstacle}`
 }

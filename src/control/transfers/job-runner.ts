@@ -61,7 +61,7 @@ export class JobRunner {
     const job = this.#job
     switch (job.phase) {
       case 'scheduled':
-        return await this.#recordCopy(await this.#copy(), { isLeftover: false })
+        return await this.#recordCopy(await this.#copy())
       case 'first-copy':
         return await this.#finishStep(job, await this.#copyUntilQuick())
       case 'final-copy':
@@ -154,7 +154,7 @@ export class JobRunner {
     for (let count = 1; ; count += 1) {
       const startMs = clock.monotonicMs()
       const snapshot = await this.#copy()
-      await this.#recordCopy(snapshot, { isLeftover: true })
+      await this.#recordCopy(snapshot)
       if (clock.monotonicMs() - startMs > QUICK_COPY_MS && count < FIRST_COPIES_MAX) continue
       await this.#assertPossible()
       const shortage = await this.#spaceShortage(snapshot.sentBytes)
@@ -212,8 +212,8 @@ export class JobRunner {
     })
   }
 
-  #recordCopy(snapshot: Snapshot, kind: Pick<FinishedCopy, 'isLeftover'>): Promise<void> {
-    const copy = { ...this.#job, ...snapshot, ...kind }
+  #recordCopy(snapshot: Snapshot): Promise<void> {
+    const copy = { ...this.#job, ...snapshot, isLeftover: this.#job.phase !== 'scheduled' }
     return this.#write(() => recordsAfterCopy(this.#components.store, copy))
   }
 

@@ -45,6 +45,16 @@ export function isNewer(version: VolumeVersion, other: VolumeVersion): boolean {
   return includes(version, other) && !includes(other, version)
 }
 
+/** Without `expected`, the volume only has to exist. */
+export function findShortfall(
+  found?: VolumeReport,
+  expected?: VolumeVersion,
+): Mismatch | undefined {
+  if (found === undefined) return { type: 'missing' }
+  if (expected === undefined || includes(found.version, expected)) return undefined
+  return { type: expected.volumeId === found.version.volumeId ? 'older' : 'different' }
+}
+
 /** Returns how `found`, on the slot's node, falls short of the claim, if it does. */
 export function findMismatch(
   store: StoreView,
@@ -54,10 +64,8 @@ export function findMismatch(
 ): Mismatch | undefined {
   const { name, version, choice } = claim
   if (choice === 'empty') return undefined
-  if (found === undefined) return { type: 'missing' }
-  if (choice === 'existing') return undefined
-  if (version !== undefined && !includes(found.version, version))
-    return { type: version.volumeId === found.version.volumeId ? 'older' : 'different' }
+  const shortfall = findShortfall(found, choice === 'existing' ? undefined : version)
+  if (shortfall !== undefined || found === undefined || choice === 'existing') return shortfall
   const newer = otherHolders(store, data, name).find((other) => {
     const isSameLine = isUnchangedCopy(found) || other.version.branch === found.version.branch
     return isSameLine && other.state !== 'changed' && isNewer(other.version, found.version)
@@ -138,24 +146,16 @@ export function unmergedVolumes(store: StoreView, data: SlotData): StoredVolume[
 
 /** Completes the sentence "node NAME …". */
 export function mismatchText(store: StoreView, name: string, mismatch: Mismatch): string {
-  const other = (nodeId: string): string => {
-    const hostname = store.get('nodes', nodeId)?.description.hostname
-    return hostname === undefined ? 'a node that is not in the swarm' : `node ${hostname}`
+  const node = 'nodeId' in mismatch ? store.get('nodes', mismatch.nodeId) : undefined
+  const other = node ? `node ${node.description.hostname}` : 'a node that is not in the swarm'
+  const texts: Record<Mismatch['type'], string> = {
+    missing: `does not have volume ${name}`,
+    different: `has a different volume named ${name}`,
+    older: `has an older version of volume ${name}`,
+    superseded: `has an older version of volume ${name} than ${other}`,
+    moved: `has only the copy that volume ${name} left when it moved to ${other}`,
   }
-  switch (mismatch.type) {
-    case 'missing':
-      return `does not have volume ${name}`
-    case 'different':
-      return `has a different volume named ${name}`
-    case 'older':
-      return `has an older version of volume ${name}`
-    case 'superseded':
-      return `has an older version of volume ${name} than ${other(mismatch.nodeId)}`
-    case 'moved':
-      return `has only the copy that volume ${name} left when it moved to ${other(mismatch.nodeId)}`
-    default:
-      return mismatch satisfies never
-  }
+  return texts[mismatch.type]
 }
 
 /**

@@ -16,7 +16,7 @@ import { formatVolumes } from '../model/task-volumes.ts'
 import { claimsOf, reportOf, reportsNamed, startsAfresh, unmergedVolumes } from './claims.ts'
 import { hostnameOf, nodeReference, timeText } from './move-text.ts'
 import { allowsNode, hasOneSlot, partnersOf, plainVolumeNames } from './partners.ts'
-import { sitesOfVolume } from './site-volumes.ts'
+import { sitesOfVolume } from './reported-volumes.ts'
 import { dataOfRecord, type SlotDataView } from './slot-data.ts'
 
 export interface VolumeTrouble {

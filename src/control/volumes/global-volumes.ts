@@ -3,9 +3,9 @@
  * task expects the volumes on which the node's earlier tasks have started. An operator accepts
  * other data by erasing those versions from the task history.
  */
-import { SwarmError } from '../../base/errors.ts'
+import type { SwarmError } from '../../base/errors.ts'
 import { dataPolicy } from '../../store/specs/data-policy.ts'
-import { includes } from '../../store/specs/volume-version.ts'
+import { includes, type VolumeVersion } from '../../store/specs/volume-version.ts'
 import type { Service } from '../../store/tables/services.ts'
 import {
   isTerminal,
@@ -13,34 +13,26 @@ import {
   startedVolumesOf,
   type Task,
 } from '../../store/tables/tasks.ts'
-import type { VolumeReport } from '../../store/tables/volumes.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
+import { serviceError } from '../model/spec-errors.ts'
 import { byAge } from '../model/task-state.ts'
 import { formatVolumes } from '../model/task-volumes.ts'
-import { mismatchText, reportOf } from './claims.ts'
+import { reportOf } from './claims.ts'
 import { heldTask, type VolumeTrouble } from './data-conflicts.ts'
 import { hostnameOf, nodeReference } from './move-text.ts'
 
-/** Completes the sentence "node NAME …" if the task must wait for the volume. */
-export function globalObstacle(
-  store: StoreView,
-  task: Task,
-  name: string,
-  found: VolumeReport | undefined,
-): string | undefined {
+/** Returns the version of the volume without which the task must wait, if there is one. */
+export function globalClaim(store: StoreView, task: Task, name: string): VolumeVersion | undefined {
   const spec = store.get('services', task.serviceId)?.spec
   const waitsForVolumes = store.cluster()?.spec.WaitForVolumes
   if (!spec || dataPolicy(spec, { waitsForVolumes }).onLoss === 'copy-or-empty') return undefined
-  const expected = store
+  return store
     .find('tasks', 'nodeId', task.nodeId)
     .filter(({ serviceId }) => serviceId === task.serviceId)
     .toSorted(byAge)
     .flatMap((other) => startedVolumesOf(other) ?? [])
     .findLast((volume) => volume.name === name)?.version
-  if (expected === undefined || (found && includes(found.version, expected))) return undefined
-  const type = found?.version.volumeId === expected.volumeId ? 'older' : 'different'
-  return mismatchText(store, name, { type: found ? type : 'missing' })
 }
 
 /** Returns the service's tasks on each node, oldest first. */
@@ -123,5 +115,5 @@ function forget(tasks: readonly Task[]): Action[] {
 }
 
 export function refusal({ spec }: Service, problem: string): SwarmError {
-  return new SwarmError('FAILED_PRECONDITION', `service "${spec.Name}": ${problem}`)
+  return serviceError(spec, problem, 'FAILED_PRECONDITION')
 }

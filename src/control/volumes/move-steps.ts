@@ -60,8 +60,7 @@ export function readySteps(store: StoreView, fromNodeId: string): MoveStep[] {
 
 function canCopy(store: StoreView, step: MoveStep): boolean {
   // The planner may need several passes to write the records of a large group.
-  if (otherOwners(store, step).some((record) => dataOfRecord(store, record)?.isMovable))
-    return false
+  if (otherOwners(store, step).some((each) => dataOfRecord(store, each)?.isMovable)) return false
   return step.phase === 'first-copy' || usersOf(store, step.fromNodeId, step.volumes).length === 0
 }
 
@@ -83,9 +82,8 @@ export function recordsAfterStep(
   result: Pick<FinishedCopy, 'takenMs' | 'keptAs'>,
 ): SlotVolumes[] {
   const { phase, toNodeId } = step
-  if (phase === 'checking') {
+  if (phase === 'checking')
     return step.records.map((record) => ({ ...record, move: { phase: 'checked', toNodeId } }))
-  }
   const isReleased = releasesSource(store, step)
   return recordsAfterCopy(store, { ...step, ...result, isLeftover: true }).map((record) => {
     if (!step.records.some(({ id }) => id === record.id)) return record

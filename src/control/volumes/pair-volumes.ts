@@ -18,13 +18,15 @@ import {
   withFields,
   withoutCopies,
 } from './copy-records.ts'
+import { recordOf } from './partners.ts'
 import { withReportedCopies } from './reported-volumes.ts'
 import { dataOfRecord, type SlotDataView } from './slot-data.ts'
-import { earlierVolumes, locationOf, ownRecord } from './volume-records.ts'
+import { earlierVolumes, hasLocalData, locationOf } from './volume-records.ts'
 
 /** Returns the recorded data of the slot to which a task of a pair belongs, if it has any. */
 export function dataOfPair(plan: Plan, task: Task): SlotDataView | undefined {
-  return dataOfRecord(plan, ownRecord(plan, task))
+  const service = hasLocalData(plan, task) ? plan.get('services', task.serviceId) : undefined
+  return service && dataOfRecord(plan, recordOf(plan, service, task.slot))
 }
 
 /**
@@ -62,7 +64,7 @@ export function recordsAfterTakeover(plan: Plan, primary: Task): SlotVolumes[] {
  */
 export function recordsAfterPair(plan: Plan, paired: PairedSlot): SlotVolumes[] {
   const [{ store }, { nodeId }] = [plan, paired.standby]
-  const record = ownRecord(plan, paired.standby)
+  const record = dataOfPair(plan, paired.standby)?.record
   if (record === undefined) return []
   const { copies: reported = [] } = withReportedCopies(store, record)
   const { copies: others = [] } = withoutCopies(record, nodeId, record.current.volumes)
@@ -78,7 +80,7 @@ export function recordsAfterPair(plan: Plan, paired: PairedSlot): SlotVolumes[] 
  * replacing the copy on that node, so the leader must not rely on it.
  */
 export function recordWithStandby(plan: Plan, standby: Task): SlotVolumes | undefined {
-  const record = ownRecord(plan, standby)
+  const record = dataOfPair(plan, standby)?.record
   if (record === undefined) return undefined
   const { nodeId: standbyNodeId } = standby
   const next = { ...withoutCopies(record, standbyNodeId, record.current.volumes), standbyNodeId }

@@ -1,20 +1,33 @@
-/** Finds a slot's data among the volumes that nodes have reported (`store/tables/volumes.ts`). */
+/**
+ * Finds a slot's data among the volumes that nodes have reported (`store/tables/volumes.ts`), and
+ * keeps the data of one site from serving another. Sites use the same volume names, so a node that
+ * has been relabelled, or that has received a copy, may have another site's data under that name.
+ */
 import { requiredVolumes } from '../../store/specs/compose-mounts.ts'
+import { siteOf } from '../../store/specs/node-labels.ts'
+import { isPerSite } from '../../store/specs/site-replicas.ts'
 import { includes } from '../../store/specs/volume-version.ts'
 import type { Service } from '../../store/tables/services.ts'
-import type { SlotData, VolumeClaim, VolumeCopy } from '../../store/tables/slot-volumes.ts'
+import type {
+  SlotData,
+  SlotVolumes,
+  VolumeClaim,
+  VolumeCopy,
+} from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy, type StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isGone } from '../model/node-condition.ts'
 import { isGlobal } from '../model/service-mode.ts'
 import { ownersOf, usersOf } from '../model/shared-volumes.ts'
-import { isAtSite } from '../model/site-slots.ts'
+import { isAtSite, siteOfSlot } from '../model/site-slots.ts'
 import { shouldRun } from '../model/task-state.ts'
 import { claimsOf, isNewer, reportOf, reportsNamed } from './claims.ts'
 import { locationOn, withFields } from './copy-records.ts'
 import { allowsNode } from './partners.ts'
-import { isForeignVolume } from './site-volumes.ts'
+
+/** Maximum number of volume IDs that a slot remembers. The oldest is forgotten first. */
+const VOLUME_IDS_MAX = 32
 
 /**
  * Returns the data with the copies that nodes have reported of its volumes. Nothing says that they
@@ -57,8 +70,8 @@ export function onRejoinedNode<T extends SlotData>(store: StoreView, data: T): T
     })
   })
   const abandoned = isSame ? data.abandoned : [...data.abandoned, current]
-  const moved = { ...data, abandoned, current: locationOn(store, nodeId, current.volumes) }
-  return withFields(moved, { move: undefined, isMissing: undefined })
+  const rejoined = { ...data, abandoned, current: locationOn(store, nodeId, current.volumes) }
+  return withFields(rejoined, { move: undefined, isMissing: undefined })
 }
 
 /** Returns the members on which the claimed volume is live, and is not another slot's. */
@@ -141,4 +154,48 @@ function isFromSite(store: StoreView, report: StoredVolume, site: string): boole
 
 function rank({ state }: StoredVolume): number {
   return ['live', 'changed', 'leftover', 'copy'].indexOf(state)
+}
+
+/** Marks the data, and the volumes that it claims, as belonging to the site. */
+export function withSiteMark<T extends SlotData>(data: T, site: string | undefined): T {
+  if (site === undefined) return data
+  return { ...data, site, siteVolumeIds: volumeIdsOf(data).slice(-VOLUME_IDS_MAX) }
+}
+
+function volumeIdsOf(data: SlotData): string[] {
+  const claimed = claimsOf(data).flatMap(({ version }) => version?.volumeId ?? [])
+  return [...new Set([...(data.siteVolumeIds ?? []), ...claimed])]
+}
+
+/**
+ * Returns the site of the record's data, '' if its slot could not be bound to one, or undefined if
+ * its service is not divided by site.
+ */
+function siteOfRecord(store: StoreView, record: SlotVolumes): string | undefined {
+  const service = store.get('services', record.serviceId)
+  if (service === undefined) return record.site
+  if (!isPerSite(store, service.spec)) return undefined
+  return siteOfSlot(store, service, record.slot) ?? ''
+}
+
+/** Returns the sites whose data is in the node's volume. Normally there is at most one. */
+export function sitesOfVolume(store: StoreView, nodeId: string, name: string): string[] {
+  const volumeId = reportOf(store, nodeId, name)?.version.volumeId
+  // A volume with options, or one that was created just now, has no reported identity.
+  const isHere = (record: SlotVolumes): boolean =>
+    record.current.nodeId === nodeId &&
+    claimsOf(record).some((claim) => claim.name === name && claim.version === undefined)
+  const records =
+    volumeId === undefined
+      ? store.find('slotVolumes', 'nodeId', nodeId).filter(isHere)
+      : store.find('slotVolumes', 'name', name).filter((record) => {
+          return isHere(record) || volumeIdsOf(record).includes(volumeId)
+        })
+  return [...new Set(records.flatMap((record) => siteOfRecord(store, record) ?? []))]
+}
+
+/** Whether the node's volume holds data that does not belong to the node's site. */
+export function isForeignVolume(store: StoreView, nodeId: string, name: string): boolean {
+  const sites = sitesOfVolume(store, nodeId, name)
+  return sites.length > 0 && !sites.includes(siteOf(store.get('nodes', nodeId)))
 }

@@ -6,7 +6,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { defined } from '../../base/assert.ts'
-import { SwarmError } from '../../base/errors.ts'
+import type { SwarmError } from '../../base/errors.ts'
 import { SITE_LABEL } from '../../store/specs/node-labels.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { includes } from '../../store/specs/volume-version.ts'
@@ -19,6 +19,7 @@ import type { StoreView } from '../../store/view.ts'
 import { isEligible } from '../model/eligible-nodes.ts'
 import { replicasOf, serviceMode } from '../model/service-mode.ts'
 import { isAtSite, nodesAt, siteOfSlot } from '../model/site-slots.ts'
+import { serviceError } from '../model/spec-errors.ts'
 import { formatVolumes, localVolumeNames } from '../model/task-volumes.ts'
 import { reportOf, reportsNamed } from './claims.ts'
 import { storable } from './older-formats.ts'
@@ -62,15 +63,11 @@ export function awaitedVolumes(
 }
 
 /** Explains to the user why a service is on hold. Returns undefined if it is not. */
-export function holdReason({
-  spec,
-  awaitedVolumes: awaited,
-}: Pick<Service, 'spec' | 'awaitedVolumes'>): string | undefined {
+export function holdReason(service: Pick<Service, 'spec' | 'awaitedVolumes'>): string | undefined {
+  const { spec, awaitedVolumes: awaited } = service
   if (awaited === undefined) return undefined
-  const byHost = Map.groupBy(
-    awaited.filter(({ hostname }) => hostname !== ''),
-    ({ hostname }) => hostname,
-  )
+  const known = awaited.filter(({ hostname }) => hostname !== '')
+  const byHost = Map.groupBy(known, ({ hostname }) => hostname)
   const locations = [...byHost].map(([hostname, slots]) => {
     return `${formatVolumes([...new Set(slots.flatMap(({ volumes }) => volumes))])} on ${hostname}`
   })
@@ -94,8 +91,11 @@ export function assertNotOnHold(service: Service, next: ServiceSpec): void {
   const reason = holdReason(service)
   if (reason === undefined) return
   if (!isDeepStrictEqual(constraintsOf(service.spec), constraintsOf(next))) return
-  const { Name: name } = service.spec
-  throw new SwarmError('FAILED_PRECONDITION', `service "${name}": ${reason}; ${holdAdvice(name)}`)
+  throw serviceError(
+    service.spec,
+    `${reason}; ${holdAdvice(service.spec.Name)}`,
+    'FAILED_PRECONDITION',
+  )
 }
 
 /**
@@ -106,17 +106,16 @@ export function assertNotOnHold(service: Service, next: ServiceSpec): void {
 export function resumeService(store: StoreView, service: Service, chosen: ChosenNodes): Action[] {
   const { meta, awaitedVolumes: awaited, ...resumed } = service
   if (awaited === undefined) return []
-  assertSlotsExist(service, awaited, chosen)
-  const byHostname = Map.groupBy(store.list('nodes'), ({ description }) => description.hostname)
+  assertSlotsExist(service, chosen)
+  const hostnames = new Set(store.list('nodes').map(({ description }) => description.hostname))
   const records = awaited.flatMap((saved): Action[] => {
     const { slot, volumes } = saved
     const choice = chosen.bySlot.get(slot) ?? chosen.others
     const site = siteOfSlot(store, service, slot)
     // A site that has closed must not hold up the others. If it returns, it finds its volumes.
     const isClosed = site !== undefined && nodesAt(store, site).length === 0
-    if (isClosed && !byHostname.has(saved.hostname) && !chosen.bySlot.has(slot)) return []
-    const candidates = choice ? [choice] : withLatestData(store, service, saved, byHostname)
-    const node = pickHome(store, candidates, service, saved)
+    if (isClosed && !hostnames.has(saved.hostname) && !chosen.bySlot.has(slot)) return []
+    const node = pickHome(store, service, saved, choice)
     const id = slotVolumesId(service.spec.Name, slot)
     const current = { nodeId: node.id, hostname: node.description.hostname, volumes }
     const claims = volumes.map((name) => ({ name, choice: 'existing' as const }))
@@ -133,63 +132,47 @@ export function resumeService(store: StoreView, service: Service, chosen: Chosen
 
 /**
  * Returns the nodes with the saved hostname, unless the volumes have left them since the backup.
- * @throws FAILED_PRECONDITION if that node has only a copy, and no member has the original
+ * Returns undefined if that node has only a copy, and no member has the original.
  */
-function withLatestData(
-  store: StoreView,
-  service: Service,
-  saved: SavedVolumes,
-  byHostname: ReadonlyMap<string, readonly Node[]>,
-): readonly Node[] | undefined {
-  const nodes = byHostname.get(saved.hostname)
-  const copy = (nodes ?? [])
+function withLatestData(store: StoreView, saved: SavedVolumes): readonly Node[] | undefined {
+  const nodes = store.list('nodes').filter((node) => node.description.hostname === saved.hostname)
+  const copy = nodes
     .flatMap(({ id }) => saved.volumes.flatMap((name) => reportOf(store, id, name) ?? []))
     .find(isUnchangedCopy)
   if (copy === undefined) return nodes
-  const others = reportsNamed(store, copy.name).filter(({ id, version, state }) => {
-    return id !== copy.id && state !== 'changed' && includes(version, copy.version)
+  const [original, rival] = reportsNamed(store, copy.name).filter(({ version, state }) => {
+    return state === 'live' && includes(version, copy.version)
   })
-  const [original, rival] = others.filter(({ state }) => state === 'live')
-  if (original !== undefined && rival === undefined)
-    return [defined(store.get('nodes', original.nodeId), 'a member')]
-  const problem = `node ${saved.hostname} has only a copy, so newer data may be on another node`
-  throw resumeError(service, saved, `${problem}; join that node, or`)
-}
-
-function resumeError(
-  { spec }: Service,
-  { slot, volumes }: SavedVolumes,
-  problem: string,
-): SwarmError {
-  const subject = `service "${spec.Name}": ${formatVolumes(volumes)} of slot ${slot}`
-  const advice = `name the node that has the data with --node ${slot}=NODE`
-  return new SwarmError('FAILED_PRECONDITION', `${subject}: ${problem} ${advice}`)
+  return original && !rival ? [defined(store.get('nodes', original.nodeId), 'a member')] : undefined
 }
 
 function assertSlotsExist(
-  { spec }: Service,
-  awaited: readonly SavedVolumes[],
-  { bySlot, others }: ChosenNodes,
+  { spec, awaitedVolumes: awaited = [] }: Service,
+  chosen: ChosenNodes,
 ): void {
+  const { bySlot, others } = chosen
   const unknown = bySlot.keys().find((slot) => !awaited.some((saved) => saved.slot === slot))
   if (unknown === undefined && (others === undefined || awaited.length > 0)) return
   const slots = unknown === undefined ? 'any slot' : `slot ${unknown}`
-  const problem = `the backup has no volumes for ${slots}, so --node does not apply`
-  throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
+  throw serviceError(spec, `the backup has no volumes for ${slots}, so --node does not apply`)
 }
 
 /**
  * Returns the only candidate node that can run the slot, and throws if there is not exactly one. On
  * any other node, the slot would start without its data.
  */
-function pickHome(
-  store: StoreView,
-  candidates: readonly Node[] = [],
-  service: Service,
-  saved: SavedVolumes,
-): Node {
-  const { hostname } = saved
-  const refusal = (problem: string): SwarmError => resumeError(service, saved, problem)
+function pickHome(store: StoreView, service: Service, saved: SavedVolumes, choice?: Node): Node {
+  const { hostname, slot, volumes } = saved
+  const refusal = (problem: string): SwarmError => {
+    const advice = `name the node that has the data with --node ${slot}=NODE`
+    const text = `${formatVolumes(volumes)} of slot ${slot}: ${problem} ${advice}`
+    return serviceError(service.spec, text, 'FAILED_PRECONDITION')
+  }
+  const candidates = choice ? [choice] : withLatestData(store, saved)
+  if (candidates === undefined) {
+    const problem = `node ${hostname} has only a copy, so newer data may be on another node`
+    throw refusal(`${problem}; join that node, or`)
+  }
   const name = candidates[0]?.description.hostname
   if (name === undefined) {
     if (hostname === '') throw refusal('the backup does not record a node;')
@@ -197,10 +180,8 @@ function pickHome(
   }
   const site = siteOfSlot(store, service, saved.slot)
   const local = candidates.filter((node) => isAtSite(node, site))
-  if (local.length === 0)
-    throw refusal(
-      `node ${name} is not at site ${site}; give it the label ${SITE_LABEL}=${site}, or`,
-    )
+  const relabel = `give it the label ${SITE_LABEL}=${site}`
+  if (local.length === 0) throw refusal(`node ${name} is not at site ${site}; ${relabel}, or`)
   const [home, duplicate] = local.filter((node) => {
     return node.status.state === 'ready' && isEligible(store, service, node)
   })

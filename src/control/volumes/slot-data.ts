@@ -34,6 +34,10 @@ export class SlotDataView<T extends SlotData = SlotVolumes> {
   readonly service: Service
   readonly slot: number
   readonly record: T
+  readonly current: VolumeLocation
+  readonly move: VolumeMove | undefined
+  /** The node that has the data. Undefined if it has been removed. */
+  readonly node: Node | undefined
   readonly #view: View
   #sharers: readonly SlotDataView[] | undefined
   #policy: DataPolicy | undefined
@@ -44,19 +48,9 @@ export class SlotDataView<T extends SlotData = SlotVolumes> {
     this.service = service
     this.slot = slot
     this.record = record
-  }
-
-  get current(): VolumeLocation {
-    return this.record.current
-  }
-
-  get move(): VolumeMove | undefined {
-    return this.record.move
-  }
-
-  /** The node that has the data. Undefined if it has been removed. */
-  get node(): Node | undefined {
-    return this.#view.get('nodes', this.current.nodeId)
+    this.current = record.current
+    this.move = record.move
+    this.node = view.get('nodes', record.current.nodeId)
   }
 
   get isNodeUsable(): boolean {

@@ -11,13 +11,14 @@ import { formatVolumes, hasOptions, localMounts, volumeNames } from '../model/ta
 import {
   claimsOf,
   findMismatch,
+  findShortfall,
   isNewer,
   mismatchText,
   reportsNamed,
   substituteVolumeId,
   type Mismatch,
 } from './claims.ts'
-import { globalObstacle } from './global-volumes.ts'
+import { globalClaim } from './global-volumes.ts'
 import { hostnameOf } from './move-text.ts'
 import { dataOfTask, type TaskData } from './slot-data.ts'
 import { findSlotData } from './volume-records.ts'
@@ -67,9 +68,14 @@ export function checkStart(
     const own = verified?.includes(name) ? { name } : claim
     return [{ task, data, claim: own, found: found.get(name), verified }]
   })
+  const globalObstacle = (name: string): string | undefined => {
+    const expected = globalClaim(store, task, name)
+    const shortfall = expected && findShortfall(found.get(name), expected)
+    return shortfall && mismatchText(store, name, shortfall)
+  }
   const causes =
     task.slot === 0
-      ? names.map((name) => ({ name, cause: globalObstacle(store, task, name, found.get(name)) }))
+      ? names.map((name) => ({ name, cause: globalObstacle(name) }))
       : checks.map((check) => ({ name: check.claim.name, cause: obstacle(check) }))
   const held = causes.filter(({ cause }) => cause !== undefined)
   const subject = `waiting for its data: node ${hostnameOf(store, task.nodeId)}`
@@ -104,40 +110,36 @@ export function expectsData(store: StoreView, task: Task, volume: string): boole
 }
 
 /** Completes the sentence "node NAME …" if the task must wait for the volume. */
-function obstacle({ task, data, claim, found, verified }: Check): string | undefined {
+function obstacle(check: Check): string | undefined {
+  const { task, data, claim, found, verified } = check
   const { store, record, current, policy } = data
   const { name, choice } = claim
   const mayStartEmpty = policy.onLoss === 'copy-or-empty' && verified === undefined
-  if (verified?.includes(name)) {
-    const isOlder = found !== undefined && isRolledBack(store, name, found)
-    return isOlder ? mismatchText(store, name, { type: 'older' }) : undefined
-  }
+  if (verified?.includes(name))
+    return isRolledBack(store, name, found)
+      ? mismatchText(store, name, { type: 'older' })
+      : undefined
   if (task.nodeId === current.nodeId) {
     const mismatch = findMismatch(store, record, claim, found)
     const waits = mismatch && (!mayStartEmpty || choice || hasBetterData(data, mismatch))
     return waits ? mismatchText(store, name, mismatch) : undefined
   }
   // The leader has placed the task away from its data on purpose.
-  if (mayStartEmpty || choice === 'empty') return undefined
-  if (policy.onLoss === 'wait' || !data.isFailingOverTo(task.nodeId))
-    return `is not node ${current.hostname}, which has ${formatVolumes([name])}`
-  return copyObstacle(store, claim, found)
+  return mayStartEmpty || choice === 'empty' ? undefined : failoverObstacle(check)
 }
 
-function copyObstacle(
-  store: StoreView,
-  claim: VolumeClaim,
-  found: Check['found'],
-): string | undefined {
-  const isSame = found && (claim.version ?? found.version).volumeId === found.version.volumeId
-  return isSame
-    ? undefined
-    : mismatchText(store, claim.name, { type: found ? 'different' : 'missing' })
+function failoverObstacle({ task, data, claim, found }: Check): string | undefined {
+  if (data.policy.onLoss === 'wait' || !data.isFailingOverTo(task.nodeId))
+    return `is not node ${data.current.hostname}, which has ${formatVolumes([claim.name])}`
+  // A copy is expected to be older than the claim.
+  const shortfall = findShortfall(found, claim.version)
+  if (shortfall === undefined || shortfall.type === 'older') return undefined
+  return mismatchText(data.store, claim.name, shortfall)
 }
 
 /** Only this node writes to its branch, so a later generation elsewhere proves a loss here. */
-function isRolledBack(store: StoreView, name: string, found: VolumeReport): boolean {
-  if (isUnchangedCopy(found)) return false
+function isRolledBack(store: StoreView, name: string, found: VolumeReport | undefined): boolean {
+  if (found === undefined || isUnchangedCopy(found)) return false
   return reportsNamed(store, name).some(({ version }) => {
     return version.branch === found.version.branch && isNewer(version, found.version)
   })

@@ -19,7 +19,7 @@ import { divergedVolumes, splitPartners } from './data-conflicts.ts'
 import { acceptGlobalLosses, refusal, releaseGlobalTasks } from './global-volumes.ts'
 import { nodeReference } from './move-text.ts'
 import { allowsNode } from './partners.ts'
-import { isForeignVolume } from './site-volumes.ts'
+import { isForeignVolume } from './reported-volumes.ts'
 import { dataOfService, type SlotDataView } from './slot-data.ts'
 
 export interface VolumeChoice {

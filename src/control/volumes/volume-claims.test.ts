@@ -16,8 +16,8 @@ import { Fixture, HOURLY, MOVE, PIN, database } from '../testing/volume-fixture.
 import { findNotice } from '../testing/notices.ts'
 import { globalLosses, globalWaits } from './global-volumes.ts'
 import { resumeService } from './restored-volumes.ts'
-import { sharingWarnings } from './sharing-warnings.ts'
 import { acceptNotices, chooseVolumes, distrustVolumes } from './volume-choices.ts'
+import { sharingWarnings } from './volume-labels.ts'
 import { startNotice } from './volume-notices.ts'
 import type { VolumeNotice } from './volume-notices.ts'
 

@@ -42,13 +42,10 @@ import {
   newestUnclaimed,
   onRejoinedNode,
   withReportedCopies,
+  withSiteMark,
 } from './reported-volumes.ts'
-import { withSiteMark } from './site-volumes.ts'
 
-/**
- * Maximum number of abandoned locations per slot. Once the list is full, each new location replaces
- * the last entry.
- */
+/** Maximum number of abandoned locations per slot. Each further one replaces the last entry. */
 export const ABANDONED_MAX = 8
 
 /** Maximum number of earlier volumes per slot. The oldest is forgotten first. */
@@ -301,14 +298,8 @@ export function maybeRecord(plan: Plan, task: Task, data: SlotData, site?: strin
  * false if the plan is full.
  */
 export function maybeRecordFound(plan: Plan, task: Task): boolean {
-  if (knowsOnlyNames(plan.store) || ownRecord(plan, task) !== undefined) return true
+  const stored = plan.get('slotVolumes', slotVolumesId(task.serviceName, task.slot))
+  if (knowsOnlyNames(plan.store) || stored?.serviceId === task.serviceId) return true
   const data = findSlotData(plan, task)
   return data === undefined || maybeRecord(plan, task, data)
-}
-
-/** Returns the record of the task's slot, if the task has local data. */
-export function ownRecord(plan: Plan, task: Task): SlotVolumes | undefined {
-  if (!hasLocalData(plan, task)) return undefined
-  const record = plan.get('slotVolumes', slotVolumesId(task.serviceName, task.slot))
-  return record?.serviceId === task.serviceId ? record : undefined
 }
