@@ -39,7 +39,7 @@ import type { Cluster } from '../../store/tables/cluster.ts'
 import { features } from '../../store/features.ts'
 import type { SealedKey } from '../../store/tables/keys.ts'
 import type { Node } from '../../store/tables/nodes.ts'
-import type { Action, UpdateAction } from '../../store/transactions/transaction.ts'
+import { putAction, type Action, type UpdateAction } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 
 const DATA_KEY_PURPOSE = 'skein data key'
@@ -178,10 +178,7 @@ export class ClusterKeys {
     dataKey: Uint8Array,
   ): Action {
     const box = sealForNode({ random: this.#random }, peerId, DATA_KEY_PURPOSE, dataKey)
-    const existing = store.get('managerKeys', id)
-    const row = { table: 'managerKeys', object: { id, box } } as const
-    if (existing === undefined) return { type: 'create', ...row }
-    return { type: 'update', ...row, version: existing.meta.version }
+    return putAction('managerKeys', { id, box }, store.get('managerKeys', id))
   }
 
   /** Seals `key` for storage in the `keys` table. @throws NOT_MANAGER */

@@ -1,6 +1,6 @@
 /** Storage for outboxes. The leader's outboxes are replicated, so the next leader can read them. */
 import { proposeContended } from '../../store/transactions/contended-proposal.ts'
-import { TRANSACTION_ACTIONS_MAX } from '../../store/transactions/transaction.ts'
+import { TRANSACTION_ACTIONS_MAX, putAction } from '../../store/transactions/transaction.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { EMPTY_OUTBOX, type Outbox } from './outbox.ts'
@@ -65,11 +65,7 @@ export class ReplicatedOutboxStorage implements OutboxStorage {
     const keptIds = new Set(after.alerts.map(({ id }) => id))
     const writes = after.alerts
       .filter((alert) => !unchanged.has(alert))
-      .map((object): Action => {
-        const version = this.#store.get('alerts', object.id)?.meta.version
-        if (version === undefined) return { type: 'create', table: 'alerts', object }
-        return { type: 'update', table: 'alerts', object, version }
-      })
+      .map((object) => putAction('alerts', object, this.#store.get('alerts', object.id)))
     const object = { ...webhook, queue: after.queue }
     return [
       { type: 'update', table: 'webhooks', object, version: meta.version },

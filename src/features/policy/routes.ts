@@ -9,7 +9,7 @@ import { networkViolations } from '../../policy/network/violations.ts'
 import { changedRules, type RuleChange } from '../../store/audit/policy-changes.ts'
 import { requiredFormat } from '../../store/features.ts'
 import { POLICY_ID, type Policy, type PolicySpec } from '../../store/tables/policy.ts'
-import type { Action } from '../../store/transactions/transaction.ts'
+import { putAction, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireManager, requireWriter } from '../../api/access/manager.ts'
 import { json, type JsonReply } from '../../http/reply.ts'
@@ -118,7 +118,5 @@ function assertEnforceable(
 function writeAction(current: Policy | undefined, spec: PolicySpec | undefined): Action {
   const table = 'policies'
   if (spec === undefined) return { type: 'remove', table, id: POLICY_ID }
-  const object = { id: POLICY_ID, spec }
-  if (current === undefined) return { type: 'create', table, object }
-  return { type: 'update', table, object, version: current.meta.version }
+  return putAction(table, { id: POLICY_ID, spec }, current)
 }

@@ -24,7 +24,11 @@ import {
   tooManyNamesError,
   type ImageName,
 } from '../../store/tables/image-names.ts'
-import { TRANSACTION_ACTIONS_MAX, onBehalfOf } from '../../store/transactions/transaction.ts'
+import {
+  TRANSACTION_ACTIONS_MAX,
+  onBehalfOf,
+  putAction,
+} from '../../store/transactions/transaction.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { repositoryReports } from './pull-rules.ts'
@@ -219,12 +223,7 @@ export class SwarmImageNames implements SwarmNames {
       if (isSame && platforms.length <= existing.platforms.length) continue
       const id = imageNameId(nodeId, name)
       const object = { id, name, nodeId, digest, platforms, generation }
-      const table = 'imageNames'
-      actions.push(
-        existing === undefined
-          ? { type: 'create', table, object }
-          : { type: 'update', table, object, version: existing.meta.version },
-      )
+      actions.push(putAction('imageNames', object, existing))
     }
     return [...[...published.values()].map(removeAction), ...actions]
   }

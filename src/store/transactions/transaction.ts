@@ -45,6 +45,16 @@ export type UpdateAction = {
   }
 }[TableName]
 
+/** Returns the action that creates `object`, or that replaces this version of `stored` with it. */
+export function putAction<T extends TableName>(
+  table: T,
+  object: Draft<Tables[T]>,
+  stored: Tables[T] | undefined,
+) {
+  if (stored === undefined) return { type: 'create', table, object } as const
+  return { type: 'update', table, object, version: stored.meta.version } as const
+}
+
 /** Deletes an object. Fails with OUT_OF_SEQUENCE if `version` is given and does not match. */
 interface RemoveAction {
   readonly type: 'remove'

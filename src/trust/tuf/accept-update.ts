@@ -11,7 +11,7 @@ import {
   updateRefusal,
   type RepositoryFiles,
 } from '../../store/tables/trust.ts'
-import type { Action } from '../../store/transactions/transaction.ts'
+import { putAction, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { ENTRIES_MAX, missingChanges, newRevocations } from './catalogue-changes.ts'
 import { displayName, shortDigest } from './image-paths.ts'
@@ -52,10 +52,7 @@ export function acceptUpdate(
   const changes = describeChanges(current, next)
   const rootExpires = root.signed.expires
   const object = { id: TRUST_REPOSITORY_ID, files, version, rootExpires, expires, changes }
-  const stored = store.get('trust', TRUST_REPOSITORY_ID)
-  return stored === undefined
-    ? { type: 'create', table: 'trust', object }
-    : { type: 'update', table: 'trust', object, version: stored.meta.version }
+  return putAction('trust', object, store.get('trust', TRUST_REPOSITORY_ID))
 }
 
 function assertWithin(amount: number, limit: number, unit: string): void {

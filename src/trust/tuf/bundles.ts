@@ -9,7 +9,7 @@ import { SwarmError, catching, ignoreCode } from '../../base/errors.ts'
 import { nameList } from '../../base/wording.ts'
 import { bundleId, type AppliedBundle } from '../../store/tables/bundles.ts'
 import type { RepositoryFiles } from '../../store/tables/trust.ts'
-import type { Action } from '../../store/transactions/transaction.ts'
+import { putAction, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { acceptUpdate } from './accept-update.ts'
 import { DIGEST_PATTERN, type Catalogue } from './catalogue.ts'
@@ -248,9 +248,7 @@ function recordAction(
     images,
     ...(isIncomplete && { isIncomplete }),
   }
-  return applied === undefined
-    ? { type: 'create', table: 'bundles', object }
-    : { type: 'update', table: 'bundles', object, version: applied.meta.version }
+  return putAction('bundles', object, applied)
 }
 
 function bundleError({ name, version }: Header, problem: string): SwarmError {

@@ -26,7 +26,7 @@ import { portsOf, withoutPorts } from '../../../stack/port-conflicts.ts'
 import { STACK_LABEL, type Labels, type ServiceSpec } from '../../../store/specs/spec.ts'
 import { bundleId, type AppliedBundle } from '../../../store/tables/bundles.ts'
 import { sealedContent, unsealed, type SealedContent } from '../../../store/tables/secrets.ts'
-import type { Action, Draft } from '../../../store/transactions/transaction.ts'
+import { putAction, type Action, type Draft } from '../../../store/transactions/transaction.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { awaitServices } from './convergence.ts'
 import type { Session } from './session.ts'
@@ -73,11 +73,7 @@ export async function saveRollbackPoint(
   const added = predicted.map(({ Action, Kind, Name }) => `${Action} ${Kind} ${Name}`)
   const changes = [...new Set([...saved.changes, ...added])]
   const object = { id, ...unsealed(deflateRawSync(JSON.stringify({ ...saved, changes }))) }
-  return () => {
-    const version = store.get('rollbackPoints', id)?.meta.version
-    if (version === undefined) return [{ type: 'create', table: 'rollbackPoints', object }]
-    return [{ type: 'update', table: 'rollbackPoints', object, version }]
-  }
+  return () => [putAction('rollbackPoints', object, store.get('rollbackPoints', id))]
 }
 
 async function currentStack({ api, store, name, applied }: Session): Promise<SavedStack> {

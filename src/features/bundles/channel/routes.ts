@@ -11,7 +11,7 @@ import { flag, jsonBody, parameter, type ApiRequest } from '../../../http/reques
 import { skeinRoute, type ReplyTo, type Route } from '../../../http/router.ts'
 import { requiredFormat } from '../../../store/features.ts'
 import { channelId, type Channel } from '../../../store/tables/channels.ts'
-import type { Action, Draft } from '../../../store/transactions/transaction.ts'
+import { putAction, type Action } from '../../../store/transactions/transaction.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { followBody, type FollowRequest } from '../api-types.ts'
 import type { Activities } from '../methods.ts'
@@ -68,7 +68,7 @@ async function follow(
   const name = body.Name ?? (await findName(components, body, request.signal))
   const existing = (): Channel | undefined => store.get('channels', channelId(name))
   await assertVerifiable(store, followedChannel(existing(), name, body))
-  await change(() => [write(followedChannel(existing(), name, body), existing())])
+  await change(() => [putAction('channels', followedChannel(existing(), name, body), existing())])
   return json({ Name: name, Request: findChannel(store, name).request.serial })
 }
 
@@ -106,7 +106,7 @@ async function edit(
   await change(() => {
     const channel = findChannel(store, name)
     const { meta: _meta, ...object } = { ...channel, ...fieldsOf(channel, request) }
-    return [write(object, channel)]
+    return [putAction('channels', object, channel)]
   })
   return json({ Name: name, Request: findChannel(store, name).request.serial })
 }
@@ -147,11 +147,6 @@ async function remove(components: Components, request: ApiRequest): Promise<Empt
     )
   })
   return empty(204)
-}
-
-function write(object: Draft<Channel>, existing: Channel | undefined): Action {
-  if (existing === undefined) return { type: 'create', table: 'channels', object }
-  return { type: 'update', table: 'channels', object, version: existing.meta.version }
 }
 
 function findChannel(store: StoreView, name: string): Channel {
