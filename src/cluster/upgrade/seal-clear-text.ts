@@ -13,7 +13,7 @@ import type { StoreView } from '../../store/view.ts'
 import type { ResealingStep } from '../keys/resealing-step.ts'
 import { templatesOf, type SealedSpecs } from '../keys/sealed-specs.ts'
 
-interface Components {
+export interface MigrationComponents {
   readonly store: StoreView
   readonly sealedSpecs: SealedSpecs
 }
@@ -23,7 +23,7 @@ interface Components {
  * entry.
  */
 export function clearTextStep(
-  { store, sealedSpecs }: Components,
+  { store, sealedSpecs }: MigrationComponents,
   { meta, ...cluster }: Cluster,
   oversizedServices: ReadonlySet<string>,
 ): ResealingStep | undefined {

@@ -196,8 +196,8 @@ export class Plan {
   }
 
   /**
-   * Whether the objects fit, along with `changes` desired-state changes or removals. If they are too
-   * large for any transaction, the plan is not marked as truncated, so they block nothing else.
+   * Whether the objects fit, along with `changes` desired-state changes or removals. If no
+   * transaction could hold them, the plan is not marked as truncated, so they block nothing else.
    */
   hasCapacityFor(objects: readonly AnyObject[], changes = 0): boolean {
     let bytes = changes * SMALL_ACTION_BYTES

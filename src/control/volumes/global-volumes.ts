@@ -15,7 +15,7 @@ import {
 } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { serviceError } from '../model/spec-errors.ts'
+import { serviceError } from '../model/messages.ts'
 import { byAge } from '../model/task-state.ts'
 import { formatVolumes } from '../model/task-volumes.ts'
 import { reportOf } from './claims.ts'

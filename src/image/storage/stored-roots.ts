@@ -1,5 +1,5 @@
 /** Finds the images in a content store without the help of the tag table. */
-import { isSwarmError } from '../../base/errors.ts'
+import { ignoreCode } from '../../base/errors.ts'
 import type { Digest } from '../oci/digest.ts'
 import { documentsOf, readImageTree, type ImageTree } from '../oci/image-tree.ts'
 import type { ContentStore } from './content-store.ts'
@@ -8,12 +8,10 @@ import type { ContentStore } from './content-store.ts'
 export async function findStoredRoots(content: ContentStore): Promise<Digest[]> {
   const trees: ImageTree[] = []
   for (const digest of content.digests()) {
-    try {
-      trees.push(await readImageTree(content, digest))
-    } catch (error) {
-      // The blob is a config or a layer, or is damaged too.
-      if (!isSwarmError(error, 'INVALID_ARGUMENT', 'STORAGE_CORRUPT')) throw error
-    }
+    // The blob is a config or a layer, or is damaged too.
+    const unreadable = ignoreCode('INVALID_ARGUMENT', 'STORAGE_CORRUPT')
+    const tree = await readImageTree(content, digest).catch(unreadable)
+    if (tree !== undefined) trees.push(tree)
   }
   const children = new Set(
     trees.flatMap((tree) => documentsOf(tree).filter((digest) => digest !== tree.digest)),

@@ -1,5 +1,5 @@
 /** Exposes the state of the mesh's links in the terms that `network/` uses. */
-import { isSwarmError } from '../../base/errors.ts'
+import { ignoreCode } from '../../base/errors.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
 import type { DrainPeers } from '../../network/drain/peer-progress.ts'
 import { PROGRAMMED_METHOD } from '../../network/drain/drain-request.ts'
@@ -53,10 +53,8 @@ export class MeshPeerLinks implements PathLinks, DrainPeers {
   }
 
   checkLink(nodeId: string): void {
-    this.#mesh.connect(nodeId).catch((error: unknown) => {
-      // The mesh reports the outcome to its listeners.
-      if (!isSwarmError(error)) throw error
-    })
+    // The mesh reports the outcome to its listeners.
+    this.#mesh.connect(nodeId).catch(ignoreCode())
   }
 
   onChange(listener: () => void): () => void {

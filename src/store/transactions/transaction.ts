@@ -27,32 +27,32 @@ import type { OverrideReport } from '../audit/override-report.ts'
 export type Draft<T> = Omit<T, 'meta'>
 
 /** Inserts an object. Fails with ALREADY_EXISTS if the ID or a unique name is taken. */
-export type CreateAction = {
-  readonly [T in TableName]: {
+export type CreateAction<Name extends TableName = TableName> = {
+  readonly [T in Name]: {
     readonly type: 'create'
     readonly table: T
     readonly object: Draft<Tables[T]>
   }
-}[TableName]
+}[Name]
 
 /** Replaces an object. Fails with OUT_OF_SEQUENCE if `version` is not its `meta.version`. */
-export type UpdateAction = {
-  readonly [T in TableName]: {
+export type UpdateAction<Name extends TableName = TableName> = {
+  readonly [T in Name]: {
     readonly type: 'update'
     readonly table: T
     readonly object: Draft<Tables[T]>
     readonly version: number
   }
-}[TableName]
+}[Name]
 
 /** Returns the action that creates `object`, or that replaces this version of `stored` with it. */
 export function putAction<T extends TableName>(
   table: T,
   object: Draft<Tables[T]>,
   stored: Tables[T] | undefined,
-) {
-  if (stored === undefined) return { type: 'create', table, object } as const
-  return { type: 'update', table, object, version: stored.meta.version } as const
+): CreateAction<T> | UpdateAction<T> {
+  if (stored === undefined) return { type: 'create', table, object }
+  return { type: 'update', table, object, version: stored.meta.version }
 }
 
 /** Deletes an object. Fails with OUT_OF_SEQUENCE if `version` is given and does not match. */

@@ -1,8 +1,9 @@
 /** The cgroup of RUN steps. Its name is fixed, so that it can be removed after a crash. */
 import { hash } from 'node:crypto'
-import { readdir, rmdir } from 'node:fs/promises'
+import { rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { hasErrno } from '../../../base/errors.ts'
+import { listDirectory } from '../../../base/json-file.ts'
 import { CGROUP_ROOT } from '../../../host/mount-table.ts'
 
 /** `directory` is the builder's, which tells apart the daemons on one machine. */
@@ -12,10 +13,7 @@ export function buildCgroup(directory: string): string {
 
 /** Removes the cgroup from every hierarchy. Returns false if it still has processes. */
 export async function removeBuildCgroup(directory: string): Promise<boolean> {
-  const hierarchies = await readdir(CGROUP_ROOT).catch((error: unknown) => {
-    if (hasErrno(error, 'ENOENT')) return []
-    throw error
-  })
+  const hierarchies = await listDirectory(CGROUP_ROOT)
   let isRemoved = true
   for (const hierarchy of ['', ...hierarchies]) {
     try {

@@ -7,7 +7,7 @@ import { open, rename, rm, stat, type FileHandle } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { at } from '../../../base/assert.ts'
 import { syncPath } from '../../../base/durable-file.ts'
-import { SwarmError, hasErrno } from '../../../base/errors.ts'
+import { SwarmError, ignoreErrno } from '../../../base/errors.ts'
 import { memoryText } from '../../../formats/size-text.ts'
 import { BLOCK_BYTES } from '../../../formats/tar/tar-header.ts'
 import { tarEnd, tarHeader, tarPadding } from '../../../formats/tar/tar-writer.ts'
@@ -143,10 +143,8 @@ export class BundleWriter implements AsyncDisposable {
     for (const path of others) {
       if (!paths.includes(path) && (await isBundlePart(path))) await rm(path)
     }
-    await syncPath(dirname(base)).catch((error: unknown) => {
-      // Some network and FUSE file systems cannot sync a directory.
-      if (!hasErrno(error, 'EINVAL')) throw error
-    })
+    // Some network and FUSE file systems cannot sync a directory.
+    await syncPath(dirname(base)).catch(ignoreErrno('EINVAL'))
     return paths
   }
 

@@ -1,9 +1,10 @@
 /** Connects a terminal in the browser to a command in a container, like `skein exec -it`. */
 import { addAbortSignal, type Duplex } from 'node:stream'
 import * as z from 'zod'
+import { ignoreStatus } from '../../../client/connection-errors.ts'
 import { decode } from '../../../http/decode.ts'
 import { SwarmError } from '../../../base/errors.ts'
-import { ApiError, ConnectionError, type ApiClient } from '../../../client/connection.ts'
+import { ConnectionError, type ApiClient } from '../../../client/connection.ts'
 import type { SessionRequest } from './api-proxy.ts'
 import { parseMessage } from './messages.ts'
 import type { Channel } from './web-sockets.ts'
@@ -93,10 +94,8 @@ function resizer(client: ApiClient, id: string, failed: AbortController): (data:
   let latest: Buffer | undefined
   const send = async ({ rows, columns }: Size): Promise<void> => {
     const query = { h: String(rows), w: String(columns) }
-    await client.call('POST', `/exec/${id}/resize`, { query }).catch((error: unknown) => {
-      // The API refuses if the command has just exited, which the shell reports by itself.
-      if (!(error instanceof ApiError)) throw error
-    })
+    // The API refuses if the command has just exited, which the shell reports by itself.
+    await client.call('POST', `/exec/${id}/resize`, { query }).catch(ignoreStatus())
   }
   const flush = async (data: Buffer): Promise<void> => {
     await send(parseMessage(sizeSchema, data))
