@@ -5,7 +5,7 @@
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { SwarmError } from '../base/errors.ts'
+import { preconditionError, SwarmError } from '../base/errors.ts'
 import { Lazy } from '../base/lazy.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 import { pairsOf } from '../store/specs/standby.ts'
@@ -113,8 +113,7 @@ export class NodeGate implements TaskGate, LocalControls {
 
   async release(taskId: string): Promise<void> {
     const runner = this.#liveRunner(taskId)
-    if (runner.record.isHeld !== true)
-      throw new SwarmError('FAILED_PRECONDITION', `task ${taskId} is not held`)
+    if (runner.record.isHeld !== true) throw preconditionError(`task ${taskId} is not held`)
     await runner.setHeld(false)
   }
 
@@ -122,8 +121,7 @@ export class NodeGate implements TaskGate, LocalControls {
     const { task } = this.#liveRunner(taskId)
     const side = this.#pairs?.sideOf(task)
     if (side === undefined) {
-      const message = `task ${task.serviceName}.${task.slot} is not a standby`
-      throw new SwarmError('FAILED_PRECONDITION', message)
+      throw preconditionError(`task ${task.serviceName}.${task.slot} is not a standby`)
     }
     await side.takeOver(options)
   }
@@ -131,8 +129,7 @@ export class NodeGate implements TaskGate, LocalControls {
   #liveRunner(taskId: string): TaskRunner {
     const runner = this.#components.runners().find(({ id }) => id === taskId)
     if (runner === undefined) throw new SwarmError('NOT_FOUND', `task ${taskId}: not on this node`)
-    if (isTerminal(runner.status.state))
-      throw new SwarmError('FAILED_PRECONDITION', `task ${taskId} has ended`)
+    if (isTerminal(runner.status.state)) throw preconditionError(`task ${taskId} has ended`)
     return runner
   }
 

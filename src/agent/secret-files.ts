@@ -3,7 +3,7 @@
  * owners and template-expanded contents. Follows the behaviour of swarmkit's `template/getter.go`
  * and moby's `daemon/container_operations_unix.go`.
  */
-import { SwarmError, errorText } from '../base/errors.ts'
+import { errorText, invalidArgument, SwarmError } from '../base/errors.ts'
 import { TemplateError } from '../formats/go-template/value.ts'
 import { ID_MAX, parseId } from '../formats/user-database.ts'
 import { filePath, fileReferences, type FileReference } from '../store/specs/file-references.ts'
@@ -120,7 +120,7 @@ function missingError(kind: Reference['kind'], name: string): SwarmError {
 function isTemplate(templating: TemplatingSpec | undefined): boolean {
   const { Name: language = '' } = templating ?? {}
   if (language === '' || language === 'golang') return language !== ''
-  throw new SwarmError('INVALID_ARGUMENT', `"${language}" is not a template language; use "golang"`)
+  throw invalidArgument(`"${language}" is not a template language; use "golang"`)
 }
 
 /** @throws INVALID_ARGUMENT */
@@ -130,7 +130,7 @@ function resolveTarget(
 ): Omit<InjectedFile, 'content' | 'isSecret'> {
   const path = filePath(kind, target)
   if (path === undefined) {
-    throw new SwarmError('INVALID_ARGUMENT', `target "${target}" is not the path of a file`)
+    throw invalidArgument(`target "${target}" is not the path of a file`)
   }
   return { path, uid: parseOwnerId(UID), gid: parseOwnerId(GID), mode: Mode & MODE_BITS }
 }
@@ -138,8 +138,5 @@ function resolveTarget(
 function parseOwnerId(text = ''): number {
   const id = text === '' ? 0 : parseId(text)
   if (id !== undefined) return id
-  throw new SwarmError(
-    'INVALID_ARGUMENT',
-    `owner "${text}" is not a number between 0 and ${ID_MAX}`,
-  )
+  throw invalidArgument(`owner "${text}" is not a number between 0 and ${ID_MAX}`)
 }

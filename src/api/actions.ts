@@ -4,7 +4,7 @@
  * `control/commands/commands.ts`. Anything that may change in the meantime (names, versions) is
  * checked again when the transaction is applied.
  */
-import { SwarmError } from '../base/errors.ts'
+import { invalidArgument } from '../base/errors.ts'
 import { identifierFrom } from '../base/identifiers.ts'
 import { createService } from '../control/commands/commands.ts'
 import { tryParseReference } from '../image/oci/reference.ts'
@@ -47,10 +47,10 @@ export function createServiceActions(
  */
 export function assertValidSpecStrings(spec: ServiceSpec, before?: ServiceSpec): void {
   if (spec.Name.length > SERVICE_NAME_MAX) {
-    throw new SwarmError('INVALID_ARGUMENT', `name must be ${SERVICE_NAME_MAX} characters or fewer`)
+    throw invalidArgument(`name must be ${SERVICE_NAME_MAX} characters or fewer`)
   }
   if (!SERVICE_NAME.test(spec.Name)) {
-    throw new SwarmError('INVALID_ARGUMENT', 'name must be valid as a DNS name component')
+    throw invalidArgument('name must be valid as a DNS name component')
   }
   assertValidImage(spec.TaskTemplate.ContainerSpec.Image, before?.TaskTemplate.ContainerSpec.Image)
   assertNameSettings(spec.TaskTemplate.ContainerSpec, before?.TaskTemplate.ContainerSpec)
@@ -59,9 +59,8 @@ export function assertValidSpecStrings(spec: ServiceSpec, before?: ServiceSpec):
 /** A malformed image that an older release accepted may stay, so the service can be scaled down. */
 function assertValidImage(image: string, before: string | undefined): void {
   if (image === '') {
-    throw new SwarmError('INVALID_ARGUMENT', 'ContainerSpec: image reference must be provided')
+    throw invalidArgument('ContainerSpec: image reference must be provided')
   }
   if (image === before || IMAGE_ID.test(image) || tryParseReference(image) !== undefined) return
-  const message = `ContainerSpec: ${JSON.stringify(image)} is not a valid repository/tag`
-  throw new SwarmError('INVALID_ARGUMENT', message)
+  throw invalidArgument(`ContainerSpec: ${JSON.stringify(image)} is not a valid repository/tag`)
 }

@@ -4,7 +4,7 @@
  * run compare`).
  */
 import { at } from '../base/assert.ts'
-import { SwarmError } from '../base/errors.ts'
+import { invalidArgument, SwarmError } from '../base/errors.ts'
 import { nounOf, type FileTable } from '../control/commands/secret-commands.ts'
 import type { TableName, Tables } from '../store/tables.ts'
 import type { Node } from '../store/tables/nodes.ts'
@@ -82,10 +82,7 @@ export function findByIdPrefix<T extends TableName>(
 export function requireSingleMatch<T>(kind: string, reference: string, matches: readonly T[]): T {
   if (matches.length === 0) throw new SwarmError('NOT_FOUND', `${kind} ${reference} not found`)
   if (matches.length > 1) {
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
-      `${kind} ${reference} is ambiguous (${matches.length} matches found)`,
-    )
+    throw invalidArgument(`${kind} ${reference} is ambiguous (${matches.length} matches found)`)
   }
   return at(matches, 0)
 }

@@ -1,7 +1,7 @@
 /**
  * Errors about this node's membership. They use Docker's wording where Docker has an equivalent.
  */
-import { SwarmError } from '../base/errors.ts'
+import { invalidArgument, preconditionError, SwarmError } from '../base/errors.ts'
 import type { StoreView } from '../store/view.ts'
 import { formatNodeNames } from './roles/votes.ts'
 
@@ -26,7 +26,7 @@ export function removedReason(manager: string): string {
 }
 
 export function wrongUnlockKey(): SwarmError {
-  return new SwarmError('INVALID_ARGUMENT', 'swarm could not be unlocked: invalid key provided')
+  return invalidArgument('swarm could not be unlocked: invalid key provided')
 }
 
 export function notManager(): SwarmError {
@@ -51,8 +51,7 @@ export function alreadyInSwarm(): SwarmError {
 export function managerCannotLeave(store: StoreView, down: readonly string[]): SwarmError {
   const managers = store.list('nodes').filter((node) => node.spec.Role === 'manager').length
   const isLastManager = managers <= 1
-  return new SwarmError(
-    'FAILED_PRECONDITION',
+  return preconditionError(
     'You are attempting to leave the swarm on a node that is participating as a manager. ' +
       (isLastManager
         ? 'Removing the last manager erases all current state of the swarm. '
@@ -67,8 +66,7 @@ export function managerCannotLeave(store: StoreView, down: readonly string[]): S
  * has removed its vote.
  */
 export function voterCannotLeave(store: StoreView, down: readonly string[]): SwarmError {
-  return new SwarmError(
-    'FAILED_PRECONDITION',
+  return preconditionError(
     'This node was demoted, but it still has its vote as a manager. ' +
       quorumWarning(store, down) +
       'Try again when a majority of the other managers is up, or use `--force` to leave anyway.',

@@ -30,7 +30,7 @@ import type {
   SwarmControl,
 } from './interfaces.ts'
 import type { SwarmStatus } from './swarm-status.ts'
-import { SwarmError, errorText } from '../base/errors.ts'
+import { errorText, preconditionError, SwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { withBallast } from '../host/ballast.ts'
 import { parseUnlockKey } from '../identity/unlock-key.ts'
@@ -190,7 +190,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
 
   async unlock(text: string): Promise<void> {
     if (this.#failure?.code !== 'LOCKED') {
-      throw new SwarmError('FAILED_PRECONDITION', 'swarm is not locked')
+      throw preconditionError('swarm is not locked')
     }
     const key = parseUnlockKey(text)
     await this.#resumption.suspendFor(async () => {
@@ -325,8 +325,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   async #abandon({ force }: LeaveOptions): Promise<void> {
     const { failure } = this.status()
     if (!force && failure !== undefined) {
-      const message = `swarm: ${errorText(failure)}; use --force to leave`
-      throw new SwarmError('FAILED_PRECONDITION', message)
+      throw preconditionError(`swarm: ${errorText(failure)}; use --force to leave`)
     }
     await this.#components.abandonTasks(this.status().nodeId)
   }

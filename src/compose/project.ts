@@ -1,6 +1,6 @@
 /** Finds the files, variables and name of a Compose project, by the rules of Docker Compose. */
 import { basename, delimiter, dirname, join, relative, resolve } from 'node:path'
-import { SwarmError } from '../base/errors.ts'
+import { invalidArgument } from '../base/errors.ts'
 import { parseSource } from './document.ts'
 import type { FileAccess } from './file-access.ts'
 import { interpolateText, type Variables } from './interpolate.ts'
@@ -79,8 +79,7 @@ function defaultFiles(access: FileAccess, variables: Variables, notices: Set<str
   let directory = access.workingDirectory()
   while (existingFiles(access, directory, FILE_NAMES).length === 0) {
     if (dirname(directory) === directory) {
-      throw new SwarmError(
-        'INVALID_ARGUMENT',
+      throw invalidArgument(
         `no Compose file found in ${access.workingDirectory()} or its parent directories ` +
           `(looked for ${FILE_NAMES.join(', ')}); name one with --compose-file`,
       )
@@ -123,8 +122,7 @@ function defaultName(
     .replaceAll(/[^\w-]/g, '')
     .replace(/^[_-]+/, '')
   if (name !== '') return name
-  throw new SwarmError(
-    'INVALID_ARGUMENT',
+  throw invalidArgument(
     `cannot make a project name from "${text}", which has no ASCII letter or digit; ` +
       'set "name" in the Compose file, or pass a name',
   )

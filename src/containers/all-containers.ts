@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import type { NodeContainer, NodeContainers } from './interfaces.ts'
 import { taskName } from '../store/task-names.ts'
 import { at } from '../base/assert.ts'
-import { SwarmError } from '../base/errors.ts'
+import { invalidArgument, SwarmError } from '../base/errors.ts'
 import type { Task } from '../store/tables/tasks.ts'
 
 /** Supplies one group of containers. It is called on every lookup. */
@@ -30,8 +30,7 @@ export class AllContainers implements NodeContainers {
     const prefixed = name === '' ? [] : all.filter(({ id }) => id.startsWith(name))
     if (prefixed.length === 0) throw new SwarmError('NOT_FOUND', `No such container: ${reference}`)
     if (prefixed.length > 1) {
-      const message = `multiple IDs found with provided prefix: ${reference}`
-      throw new SwarmError('INVALID_ARGUMENT', message)
+      throw invalidArgument(`multiple IDs found with provided prefix: ${reference}`)
     }
     return at(prefixed, 0)
   }

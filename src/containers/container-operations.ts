@@ -19,7 +19,7 @@ import type {
 } from './interfaces.ts'
 import type { LogOptions, LogRecord } from '../logs/interfaces.ts'
 import { delay, wallTimeText, type Clock } from '../base/clock.ts'
-import { SwarmError, errorText, isSwarmError, hasErrno } from '../base/errors.ts'
+import { errorText, isSwarmError, hasErrno, preconditionError, SwarmError } from '../base/errors.ts'
 import type {
   ContainerUsage,
   ExecProcess,
@@ -251,8 +251,7 @@ export class NodeContainerOperations implements ContainerOperations {
   ): Promise<void> {
     const { ReadOnly: isReadOnly, User: user } = container.task.spec.ContainerSpec
     if (isReadOnly === true) {
-      const message = `container ${container.name}: the root file system is read-only`
-      throw new SwarmError('FAILED_PRECONDITION', message)
+      throw preconditionError(`container ${container.name}: the root file system is read-only`)
     }
     const owner = ownedByUser ? (user ?? '') : undefined
     await using root = await this.#openRoot(container, true)

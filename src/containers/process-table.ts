@@ -1,5 +1,5 @@
 /** Lists a container's processes using the host's ps(1), unless its runtime does that. */
-import { SwarmError, isSwarmError } from '../base/errors.ts'
+import { isSwarmError, invalidArgument, SwarmError } from '../base/errors.ts'
 import { runCommand } from '../host/run-command.ts'
 import type { ProcessTable, StatsCapability } from '../runtime/capabilities.ts'
 
@@ -16,8 +16,7 @@ export async function listProcesses(
     return readProcessTable(await stats.processes(directory), psArguments)
   }
   if (['', DEFAULT_PS_ARGUMENTS].includes(psArguments.trim())) return stats.processTable(directory)
-  const message = 'top: a sandbox lists its own processes and accepts no options for ps'
-  throw new SwarmError('INVALID_ARGUMENT', message)
+  throw invalidArgument('top: a sandbox lists its own processes and accepts no options for ps')
 }
 
 /** @throws INVALID_ARGUMENT if ps rejects the arguments or prints no PID column; UNAVAILABLE */
@@ -27,12 +26,12 @@ async function readProcessTable(
 ): Promise<ProcessTable> {
   const fields = (psArguments || DEFAULT_PS_ARGUMENTS).split(/\s+/).filter((word) => word !== '')
   const { code, stdout, stderr } = await runPs(fields)
-  if (code !== 0) throw new SwarmError('INVALID_ARGUMENT', `ps: ${stderr.trim()}`)
+  if (code !== 0) throw invalidArgument(`ps: ${stderr.trim()}`)
   const [header = '', ...lines] = stdout.trimEnd().split('\n')
   const titles = header.trim().split(/\s+/)
   const column = titles.indexOf('PID')
   if (column < 0) {
-    throw new SwarmError('INVALID_ARGUMENT', "Couldn't find PID field in ps output")
+    throw invalidArgument("Couldn't find PID field in ps output")
   }
   const containerPids = new Set(pids.map(String))
   const rows = lines.map((line) => splitColumns(line, titles.length))

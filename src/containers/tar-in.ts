@@ -1,6 +1,6 @@
 /** Extracts a tar archive into a directory of a container or a build context. */
 import { resolveUser } from '../runtime/shared/user.ts'
-import { SwarmError, hasErrno } from '../base/errors.ts'
+import { hasErrno, invalidArgument, SwarmError } from '../base/errors.ts'
 import {
   Directory,
   toByteString,
@@ -77,7 +77,7 @@ async function resolveTarget(root: Directory, path: string): Promise<string> {
     throw new SwarmError('NOT_FOUND', `Could not find the file ${path} in the container`)
   }
   if (target.stats.isDirectory()) return target.path
-  throw new SwarmError('INVALID_ARGUMENT', 'extraction point is not a directory')
+  throw invalidArgument('extraction point is not a directory')
 }
 
 async function lookUpOwner(root: string, user: string): Promise<Owner> {
@@ -103,8 +103,7 @@ async function beginEntry(
 function assertSameKind({ path, stats }: FileLocation, isDirectory: boolean): void {
   if (stats === undefined || stats.isDirectory() === isDirectory) return
   const [old, other] = isDirectory ? ['non-directory', 'directory'] : ['directory', 'non-directory']
-  const message = `cannot overwrite ${old} "/${fromByteString(path)}" with ${other}`
-  throw new SwarmError('INVALID_ARGUMENT', message)
+  throw invalidArgument(`cannot overwrite ${old} "/${fromByteString(path)}" with ${other}`)
 }
 
 /**

@@ -4,7 +4,7 @@
  * Source: Docker Engine API, `filters`; recordings 230, 613 and 614 of `npm run compare`.
  */
 import * as z from 'zod'
-import { SwarmError } from '../base/errors.ts'
+import { invalidArgument, SwarmError } from '../base/errors.ts'
 import { readAsGo } from './go-json.ts'
 import { RESERVED_KEY_RULE, findReservedKey } from '../base/reserved-key.ts'
 
@@ -25,7 +25,7 @@ export class Filters {
     const values = text === '' ? new Map<string, string[]>() : parseText(text)
     for (const key of values.keys()) {
       if (!accepted.includes(key)) {
-        throw new SwarmError('INVALID_ARGUMENT', `Invalid filter '${key}'`)
+        throw invalidArgument(`Invalid filter '${key}'`)
       }
     }
     return new Filters(values)
@@ -63,7 +63,7 @@ export class Filters {
   requireOneOf(key: string, accepted: readonly string[]): void {
     for (const value of this.values(key)) {
       if (accepted.includes(value)) continue
-      throw new SwarmError('INVALID_ARGUMENT', `Invalid filter '${key}=${value}'`)
+      throw invalidArgument(`Invalid filter '${key}=${value}'`)
     }
   }
 }
@@ -77,14 +77,11 @@ const listsByKey = z.record(z.string(), z.array(z.string()))
 
 function parseText(text: string): Map<string, string[]> {
   if (text.length > FILTERS_CHARACTERS_MAX) {
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
-      `filters: must be ${FILTERS_CHARACTERS_MAX} characters or fewer`,
-    )
+    throw invalidArgument(`filters: must be ${FILTERS_CHARACTERS_MAX} characters or fewer`)
   }
   const parsed = parseJson(text)
   if (findReservedKey(parsed) !== undefined) {
-    throw new SwarmError('INVALID_ARGUMENT', `filters: ${RESERVED_KEY_RULE}`)
+    throw invalidArgument(`filters: ${RESERVED_KEY_RULE}`)
   }
   const sets = setsByKey.safeParse(readAsGo(setsByKey, parsed))
   if (sets.success) {

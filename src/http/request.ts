@@ -5,7 +5,7 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Readable } from 'node:stream'
 import { readAtMost } from '../base/bounded-read.ts'
-import { SwarmError } from '../base/errors.ts'
+import { invalidArgument, SwarmError } from '../base/errors.ts'
 import type { Requester } from '../identity/requester.ts'
 import { parseJson } from './go-json.ts'
 import type { Caller } from './callers.ts'
@@ -82,8 +82,7 @@ export function flag(request: ApiRequest, name: string): boolean {
 export function versionParameter(request: ApiRequest, subject: string): number {
   const text = request.query.get('version') ?? ''
   if (!/^\d{1,15}$/.test(text)) {
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
+    throw invalidArgument(
       `invalid ${subject} version '${text}': strconv.ParseUint: parsing "${text}": invalid syntax`,
     )
   }
@@ -99,7 +98,7 @@ export function timeParameter(request: ApiRequest, name: string): number | undef
   if (text === '') return undefined
   const ms = /^\d+(\.\d+)?$/.test(text) ? Number(text) * 1000 : Date.parse(text)
   if (!Number.isNaN(ms)) return ms
-  throw new SwarmError('INVALID_ARGUMENT', `${name}: "${text}" is not a valid time`)
+  throw invalidArgument(`${name}: "${text}" is not a valid time`)
 }
 
 /** Reads the body and parses it as JSON. @throws INVALID_ARGUMENT */
@@ -108,8 +107,7 @@ export async function jsonBody(request: ApiRequest): Promise<unknown> {
   if (text === '') return {}
   const body = parseBody(text)
   if (countValues(body, JSON_VALUES_MAX) <= JSON_VALUES_MAX) return body
-  throw new SwarmError(
-    'INVALID_ARGUMENT',
+  throw invalidArgument(
     `request body: it has more than ${JSON_VALUES_MAX} values, which is the limit`,
   )
 }

@@ -2,7 +2,7 @@
  * Skein serves Docker API versions 1.12 to 1.50 with one set of handlers. A path without a version
  * gets the newest. Source: Docker Engine API, "Versioning".
  */
-import { SwarmError } from '../base/errors.ts'
+import { invalidArgument } from '../base/errors.ts'
 
 /** The newest supported version. The docker CLI negotiates down to it. */
 export const API_VERSION_MAX = '1.50'
@@ -48,14 +48,12 @@ export function splitVersion(path: string): { readonly version: string; readonly
   if (match === null) return { version: API_VERSION_MAX, path }
   const [prefix, version = ''] = match
   if (compareVersions(version, API_VERSION_MAX) > 0) {
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
+    throw invalidArgument(
       `client version ${version} is too new. Maximum supported API version is ${API_VERSION_MAX}`,
     )
   }
   if (compareVersions(version, API_VERSION_MIN) < 0) {
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
+    throw invalidArgument(
       `client version ${version} is too old. Minimum supported API version is ${API_VERSION_MIN}, ` +
         'please upgrade your client to a newer version',
     )

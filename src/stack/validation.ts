@@ -1,6 +1,6 @@
 /** Finds the problems that would stop a deployment, by asking the daemon to validate it. */
 import type { Step as ApiStep } from '../api/dry-run/steps.ts'
-import { SwarmError } from '../base/errors.ts'
+import { invalidArgument } from '../base/errors.ts'
 import type { LoadedStack } from '../compose/load.ts'
 import { OFFLINE_ADVICE, withoutOfflineAdvice } from '../formats/missing-image.ts'
 import type { ServiceSpec } from '../store/specs/spec.ts'
@@ -45,8 +45,7 @@ export type ServiceRequest = (step: Extract<Step, { type: 'service' }>) => Pick<
 export async function assertSupportsCompose(api: SwarmApi): Promise<void> {
   const { SkeinVersion: version } = await api.version()
   if (version !== undefined && !/^0\.[23]\./.test(version)) return
-  throw new SwarmError(
-    'INVALID_ARGUMENT',
+  throw invalidArgument(
     'Compose rules require Skein 0.4.0 or later on this manager. Upgrade the swarm, or use ' +
       `skein stack deploy.\n${NOTHING_DEPLOYED}`,
   )
@@ -68,7 +67,7 @@ export async function validatePlan(
   if (errors.length === 0) return
   const lines = new Set(errors.map(({ message }) => message))
   if (rejections.some(({ lacksImage }) => lacksImage)) lines.add(MISSING_IMAGES_ADVICE)
-  throw new SwarmError('INVALID_ARGUMENT', [...lines, NOTHING_DEPLOYED].join('\n'))
+  throw invalidArgument([...lines, NOTHING_DEPLOYED].join('\n'))
 }
 
 /** Builds an error that names the step's file and line, with advice where the daemon has none. */
@@ -120,7 +119,7 @@ async function askDaemon(
 ): Promise<Rejection[]> {
   if (plan.steps.length > STEPS_MAX) {
     const problem = `it has ${plan.steps.length} objects, but the limit is ${STEPS_MAX}`
-    throw new SwarmError('INVALID_ARGUMENT', `stack: ${problem}; split it into several stacks`)
+    throw invalidArgument(`stack: ${problem}; split it into several stacks`)
   }
   const isReal = !(client instanceof RecordingClient)
   const Steps = plan.steps.map((step) => ({

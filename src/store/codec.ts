@@ -3,7 +3,7 @@
  * decoding enforce the same limits, so an entry that one node accepted can be decoded on every
  * node. Every replica rejects a corrupt entry in the same way.
  */
-import { SwarmError, isSwarmError } from '../base/errors.ts'
+import { isSwarmError, invalidArgument, type SwarmError } from '../base/errors.ts'
 import { featuresAt } from './features.ts'
 import { FIRST_FORMAT, LATEST_FORMAT, newerFormatError } from './format.ts'
 import { pack, unpack } from './message-pack.ts'
@@ -63,7 +63,7 @@ function unknownFormatError(bytes: Uint8Array): SwarmError {
     return isRecord(action) && action['type'] === 'raiseFormat' && action['format'] === format
   })
   if (isRecord(raise)) return newerFormatError(`log entry of format ${format}`, raise['release'])
-  return new SwarmError('INVALID_ARGUMENT', `transaction: unknown format ${format}`)
+  return invalidArgument(`transaction: unknown format ${format}`)
 }
 
 /** Returns an entry's actions without validating them, or an empty list if there are none. */
@@ -80,8 +80,7 @@ function peekActions(bytes: Uint8Array): readonly unknown[] {
 
 function assertSize(bytes: Uint8Array): void {
   if (bytes.length > TRANSACTION_BYTES_MAX) {
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
+    throw invalidArgument(
       `transaction: ${bytes.length} bytes are more than ${TRANSACTION_BYTES_MAX}`,
     )
   }

@@ -10,7 +10,7 @@ import { realpath } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { ensureEmptyDirectory, makeDirectoryDurably } from '../host/files/durable-directory.ts'
-import { SwarmError, ignoreErrno } from '../base/errors.ts'
+import { ignoreErrno, preconditionError, invalidArgument, SwarmError } from '../base/errors.ts'
 import {
   ANONYMOUS_LABEL,
   LOCAL_DRIVER,
@@ -132,8 +132,7 @@ export class VolumeStore implements NodeVolumes {
       if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)
       const users = (await this.#users.buildLookup())(name)
       if (users.length > 0) {
-        const message = `remove ${name}: volume is in use - [${users.join(', ')}]`
-        throw new SwarmError('FAILED_PRECONDITION', message)
+        throw preconditionError(`remove ${name}: volume is in use - [${users.join(', ')}]`)
       }
       if (isExternalVolume(volume.options)) await this.#mounter.unmount(volume)
       const identity = await this.identities.read(name)
@@ -168,7 +167,7 @@ export class VolumeStore implements NodeVolumes {
     const message =
       `volume ${name} is in use - [${users}]; ` +
       'stop its containers or scale its service to 0 first'
-    throw new SwarmError('FAILED_PRECONDITION', message)
+    throw preconditionError(message)
   }
 
   /** Runs `work` while no container can prepare the volumes, and nothing else can change them. */
@@ -308,8 +307,7 @@ export class VolumeStore implements NodeVolumes {
   ): Promise<Volume> {
     assertName(name)
     const problem = volumeOptionProblem(options)
-    if (problem !== undefined)
-      throw new SwarmError('INVALID_ARGUMENT', `create ${name}: ${problem}`)
+    if (problem !== undefined) throw invalidArgument(`create ${name}: ${problem}`)
     const existing = await this.find(name)
     if (existing !== undefined) {
       const isSame = isDeepStrictEqual({ ...existing.options }, { ...options })
@@ -345,7 +343,7 @@ function assertDriver(name: string, driver: string): void {
 /** Builds the error for an attempt to access the files of a volume that mounts other storage. */
 export function mountedStorageError(name: string): SwarmError {
   const message = `volume ${name}: its files are on mounted storage (see \`volume inspect\`)`
-  return new SwarmError('FAILED_PRECONDITION', message)
+  return preconditionError(message)
 }
 
 /** @throws INVALID_ARGUMENT */
@@ -355,7 +353,7 @@ function assertName(name: string): void {
     `create ${name}: ${JSON.stringify(name)} includes invalid characters for a local volume name, ` +
     'only "[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed. If you intended to pass a host directory, use ' +
     'absolute path'
-  throw new SwarmError('INVALID_ARGUMENT', message)
+  throw invalidArgument(message)
 }
 
 function conflictingOptionsMessage(name: string): string {

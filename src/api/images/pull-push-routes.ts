@@ -1,5 +1,5 @@
 /** Implements `login`, `pull` and `push`, which connect this node to registries. */
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { errorText, isSwarmError, invalidArgument, SwarmError } from '../../base/errors.ts'
 import { imageNotFound } from '../../formats/missing-image.ts'
 import type { ApiComponents } from '../components.ts'
 import { decodeCredentials, decodeRegistryAuth, decodeServerAddress } from './registry-auth.ts'
@@ -23,8 +23,7 @@ async function pull(components: ApiComponents, request: ApiRequest): Promise<Rep
   const { registries, settings } = components
   const { query, signal, requester } = request
   const from = query.get('fromImage') ?? ''
-  if (from === '')
-    throw new SwarmError('INVALID_ARGUMENT', 'images: specify an image to pull or import')
+  if (from === '') throw invalidArgument('images: specify an image to pull or import')
   const reference = withTag(from, query.get('tag') ?? '')
   // A Skein extension for `skein run`, whose user has not asked for a pull.
   const isOffline = settings.isOffline || components.context()?.store.cluster()?.spec.Offline

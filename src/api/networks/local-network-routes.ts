@@ -1,7 +1,7 @@
 /**
  * `/networks*` for node-local networks: decides which requests refer to them, and handles those.
  */
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError, preconditionError, SwarmError } from '../../base/errors.ts'
 import { COMPOSE_LABEL, type LocalNetworks } from '../../network/local/local-network.ts'
 import { MTU_OPTION } from '../../store/specs/network-options.ts'
 import { STACK_LABEL, type NetworkSpec } from '../../store/specs/spec.ts'
@@ -100,8 +100,7 @@ export async function changeConnection(
   const { lifecycle } = components
   if (local === undefined) {
     const hint = 'change them with service update --network-add and --network-rm'
-    const message = `container ${name}: its service determines its networks; ${hint}`
-    throw new SwarmError('FAILED_PRECONDITION', message)
+    throw preconditionError(`container ${name}: its service determines its networks; ${hint}`)
   }
   if (isDisconnect) await lifecycle.disconnect(id, networkId)
   else await lifecycle.connect(id, parseEndpointRequest(networkId, settings))

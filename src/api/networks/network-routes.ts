@@ -1,6 +1,6 @@
 /** The `/networks*` routes. */
 import { createHash } from 'node:crypto'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError, preconditionError, invalidArgument, SwarmError } from '../../base/errors.ts'
 import { isSwarmEndpoint } from '../../network/local/local-network.ts'
 import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../../base/identifiers.ts'
 import {
@@ -168,8 +168,7 @@ function requireAttachableId(components: ApiComponents, reference: string): stri
   const inSwarm = components.context()?.store.get('networks', id)
   if (inSwarm !== undefined) assertAttachable(inSwarm)
   if ((inSwarm ?? components.localNetworks.find(id)) !== undefined) return id
-  const message = `network ${name}: containers cannot be connected to a predefined network`
-  throw new SwarmError('FAILED_PRECONDITION', message)
+  throw preconditionError(`network ${name}: containers cannot be connected to a predefined network`)
 }
 
 /** Reports whether the driver is `null`, which is how Docker's clients omit it. */
@@ -277,8 +276,7 @@ function findNetworkJson(
   const prefixed = all.filter((network) => network.Id.startsWith(reference))
   if (prefixed.length > 1) {
     const count = `${prefixed.length} matches found on ID prefix`
-    const message = `network ${reference} is ambiguous (${count})`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw invalidArgument(`network ${reference} is ambiguous (${count})`)
   }
   return prefixed[0]
 }

@@ -10,7 +10,7 @@
  * Once one kind uses the network, the other is therefore rejected, provided that this node knows
  * about the existing use.
  */
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError, preconditionError, type SwarmError } from '../../base/errors.ts'
 import { IDENTIFIER_DIGITS, identifierFrom } from '../../base/identifiers.ts'
 import type { LocalNetwork, LocalNetworks } from '../../network/local/local-network.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
@@ -94,10 +94,7 @@ function hasContainers(
 
 function inUseError(kind: 'services' | 'containers', { spec }: Network): SwarmError {
   const advice = 'services and containers can share only an overlay network that is --attachable'
-  return new SwarmError(
-    'FAILED_PRECONDITION',
-    `network ${spec.Name}: already used by ${kind}; ${advice}`,
-  )
+  return preconditionError(`network ${spec.Name}: already used by ${kind}; ${advice}`)
 }
 
 /** Returns the node-local network with this name or ID, if the swarm could adopt it. */

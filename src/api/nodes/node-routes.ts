@@ -2,7 +2,7 @@
  * The `/nodes*` routes. Role and availability changes only write the node's spec; `cluster/` then
  * acts on it.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError, SwarmError } from '../../base/errors.ts'
 import { waitForDemotion } from '../../store/demotion.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { removeNode, updateNode } from '../../control/commands/commands.ts'
@@ -104,8 +104,7 @@ function assertAnotherManagerIsUp(components: Components, demoted: Node): void {
     return isOther && components.swarm.reachability(id) === 'reachable'
   })
   if (isAnotherUp) return
-  throw new SwarmError(
-    'FAILED_PRECONDITION',
+  throw preconditionError(
     `node ${demoted.description.hostname} is the only manager that is up, so the swarm ` +
       'could not be managed without it; bring another manager back or promote a worker first',
   )
@@ -115,8 +114,7 @@ async function remove(components: Components, request: ApiRequest): Promise<Repl
   const { store, propose } = requireWriter(components, request)
   const node = findNode(store, parameter(request, 'id'))
   if (!(await waitForDemotion({ store, clock: components.clock }, node.id))) {
-    throw new SwarmError(
-      'FAILED_PRECONDITION',
+    throw preconditionError(
       `node ${node.description.hostname} was demoted but is still a voter, and removing it ` +
         'could cost the swarm its quorum; bring the other managers back or demote those that are ' +
         'down, then try again',

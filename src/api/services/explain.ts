@@ -1,6 +1,6 @@
 /** Answers `GET /skein/explain`: finds the service or task, and has it explained. */
 import { wallTimeText } from '../../base/clock.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument, SwarmError } from '../../base/errors.ts'
 import { nameList } from '../../base/wording.ts'
 import { limitationWarnings } from '../../control/commands/limitations.ts'
 import { portAddressWarnings } from '../../control/commands/port-addresses.ts'
@@ -65,7 +65,7 @@ export async function explainRequest(
  * @throws NOT_FOUND, INVALID_ARGUMENT
  */
 function findSubject(store: StoreView, name: string, shown: TaskFilter): Subject {
-  if (name === '') throw new SwarmError('INVALID_ARGUMENT', 'a service or task name is required')
+  if (name === '') throw invalidArgument('a service or task name is required')
   const service = store.get('services', name) ?? store.find('services', 'name', name)[0]
   if (service !== undefined) return { service }
   const task = store.get('tasks', name) ?? findNamedTask(store, name, shown)
@@ -77,10 +77,7 @@ function findSubject(store: StoreView, name: string, shown: TaskFilter): Subject
       ...services.map(({ spec }) => `service ${spec.Name}`),
       ...tasks.map((match) => `task ${taskName(match)}`),
     ]
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
-      `${name} is ambiguous: it matches the IDs of ${nameList(matches)}`,
-    )
+    throw invalidArgument(`${name} is ambiguous: it matches the IDs of ${nameList(matches)}`)
   }
   if (services[0] !== undefined) return { service: services[0] }
   if (tasks[0] !== undefined) return taskSubject(store, tasks[0])

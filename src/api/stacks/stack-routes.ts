@@ -1,6 +1,6 @@
 /** Describes a stack, and plans and deploys a posted stack file as `skein stack deploy` would. */
 import * as z from 'zod'
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument } from '../../base/errors.ts'
 import { readOnly } from '../../http/callers.ts'
 import { requireManager } from '../access/manager.ts'
 import { redactReply } from '../access/reader-view.ts'
@@ -55,15 +55,12 @@ async function readRequest(
   const result = bodySchema.safeParse(await jsonBody(request))
   if (!result.success) {
     const shape = '{"Content": "…", "Variables": {"NAME": "…"}, "Prune": false}'
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
-      `request body: expected ${shape}; only Content is required`,
-    )
+    throw invalidArgument(`request body: expected ${shape}; only Content is required`)
   }
   const body = result.data
   if (body.Base !== undefined && body.Compose === true) {
     const message = "request body: an edited definition follows Swarm's rules; omit Compose or Base"
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw invalidArgument(message)
   }
   checkSize('the stack file', body.Content)
   checkSize('the stack file', body.Base ?? '')
@@ -86,5 +83,5 @@ function targetOf(components: RouteComponents, request: ApiRequest): StackTarget
 function checkSize(subject: string, text: string): void {
   if (Buffer.byteLength(text) <= STACK_BYTES_MAX) return
   const message = `${subject} is larger than ${STACK_BYTES_MAX / 1024} KiB; use skein stack deploy`
-  throw new SwarmError('INVALID_ARGUMENT', message)
+  throw invalidArgument(message)
 }

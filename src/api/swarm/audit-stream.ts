@@ -3,7 +3,7 @@
  * the replica, so a slow one needs no queue: it falls behind, and is told if it has missed events.
  */
 import { deadline } from '../../base/deadline.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { AUDIT_EVENTS_MAX, type AuditEvent } from '../../store/audit/audit-event.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireManager } from '../access/manager.ts'
@@ -45,8 +45,7 @@ export async function requireIndex(
 ): Promise<void> {
   const { store } = requireManager(components)
   if (await reaches(components, store, index, signal)) return
-  throw new SwarmError(
-    'FAILED_PRECONDITION',
+  throw preconditionError(
     `audit log: index ${index} is ahead of this manager, which is at ${store.index}; either it ` +
       'is cut off from the leader, or the index is from another swarm',
   )

@@ -2,7 +2,7 @@
  * The `/swarm*` routes: creating, joining and leaving a swarm, its settings and its join tokens.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError, invalidArgument, SwarmError } from '../../base/errors.ts'
 import { assertSpecSize } from '../../control/model/entry-size.ts'
 import { assertValidPools } from '../../control/allocator/network-range.ts'
 import { features, requiredFormat } from '../../store/features.ts'
@@ -87,10 +87,7 @@ async function init(components: ManagerComponents, request: ApiRequest): Promise
   const setting = SKEIN_SETTINGS.find(({ name }) => body.Spec?.[name] !== undefined)
   if (body.ForceNewCluster && setting !== undefined) {
     const problem = '--force-new-cluster keeps the settings of the swarm'
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
-      `${problem}; run skein swarm update ${setting.flag} later`,
-    )
+    throw invalidArgument(`${problem}; run skein swarm update ${setting.flag} later`)
   }
   const options = initRequest(body)
   assertValidPools(options.addressPools, options.subnetSize)
@@ -122,7 +119,7 @@ function assertDataPath(body: {
   }
   if (port !== 0 && (port < DATA_PATH_PORT_MIN || port > DATA_PATH_PORT_MAX)) {
     const range = `${DATA_PATH_PORT_MIN} and ${DATA_PATH_PORT_MAX}`
-    throw new SwarmError('INVALID_ARGUMENT', `Datapath port number must be between ${range}`)
+    throw invalidArgument(`Datapath port number must be between ${range}`)
   }
 }
 

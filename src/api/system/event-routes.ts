@@ -2,7 +2,7 @@
  * `GET /events` streams changes in the swarm and on this node. With `since` or `until`, it first
  * replays the matching events that the log has retained.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument } from '../../base/errors.ts'
 import type { LoggedEvent, NodeEvent } from '../../base/event-log.ts'
 import { redactEvent } from '../access/reader-view.ts'
 import { Filters } from '../../http/filters.ts'
@@ -39,8 +39,7 @@ function stream(components: Components, request: ApiRequest): Reply {
   const untilUs = microsecondsParameter(request, 'until', Math.floor)
   if (sinceUs !== undefined && untilUs !== undefined && sinceUs > untilUs + 1) {
     const [since, until] = [query.get('since'), query.get('until')]
-    const message = `\`since\` time (${since}) cannot be after \`until\` time (${until})`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw invalidArgument(`\`since\` time (${since}) cannot be after \`until\` time (${until})`)
   }
   const format = (logged: LoggedEvent): string | undefined => {
     // Mask first, or a filter could be used to guess the hidden text.

@@ -10,7 +10,7 @@
  * interface. An address that this machine never had, such as that of its router, does not change.
  */
 import { isIPv4, isIPv6 } from 'node:net'
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument } from '../../base/errors.ts'
 import { readFloatingAddresses } from '../../host/floating-addresses.ts'
 import {
   fixedInterfaces,
@@ -75,14 +75,11 @@ export function chooseAdvertised(
   if (advertise !== '') {
     const { host, port } = parseHostPort(advertise, listen.port)
     if (isWildcard(host)) {
-      throw new SwarmError(
-        'INVALID_ARGUMENT',
-        `advertise address "${advertise}" must not be a wildcard address`,
-      )
+      throw invalidArgument(`advertise address "${advertise}" must not be a wildcard address`)
     }
     if (isIPv6(host) && isLinkLocal(host)) {
       const reason = 'is link-local; specify an interface or another address'
-      throw new SwarmError('INVALID_ARGUMENT', `advertise address "${advertise}" ${reason}`)
+      throw invalidArgument(`advertise address "${advertise}" ${reason}`)
     }
     return { host: interfaceAddress(host, interfaces) ?? host, port }
   }
@@ -97,7 +94,7 @@ function interfaceAddress(name: string, interfaces?: Interfaces): string | undef
   if (addresses === undefined) return undefined
   const [found] = preferredAddresses(addresses.map(({ address }) => ({ name, address })))
   if (found !== undefined) return found.address
-  throw new SwarmError('INVALID_ARGUMENT', `interface ${name} has no address to advertise`)
+  throw invalidArgument(`interface ${name} has no address to advertise`)
 }
 
 /**
@@ -113,10 +110,7 @@ export function nodeAddresses(
   if (readFloatingAddresses().has(advertised.host)) {
     const reason = 'is a floating address, which keepalived can move to another machine'
     const advice = "specify this machine's own address"
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
-      `advertise address ${advertised.host} ${reason}; ${advice}`,
-    )
+    throw invalidArgument(`advertise address ${advertised.host} ${reason}; ${advice}`)
   }
   if (!isWildcard(listen.host)) return { listen, advertised }
   if (advertise === '') return { listen, advertised, awaitsAddress: true }
@@ -178,8 +172,7 @@ function soleGlobalAddress(interfaces?: Interfaces): string {
   if (first === undefined) return FALLBACK_ADDRESS
   if (second === undefined) return first.address
   const choices = found.map((candidate) => `${candidate.address} on ${candidate.name}`).join(', ')
-  throw new SwarmError(
-    'INVALID_ARGUMENT',
+  throw invalidArgument(
     `could not choose an IP address to advertise since this system has multiple addresses ` +
       `(${choices}) - specify one with --advertise-addr`,
   )

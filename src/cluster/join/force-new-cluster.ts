@@ -9,7 +9,7 @@
  */
 import type { Requester } from '../../identity/requester.ts'
 import { wallTimeText, type Clock } from '../../base/clock.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError, preconditionError, SwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import type { Random } from '../../base/random.ts'
 import { forkCluster, type Stores } from '../../raft/index.ts'
@@ -34,8 +34,7 @@ export function assertCanForceNewCluster(
 ): void {
   const { nodeId, store, keys } = member
   if (votersOf(member).includes(nodeId) && keys.dataKey(store) !== undefined) return
-  throw new SwarmError(
-    'FAILED_PRECONDITION',
+  throw preconditionError(
     "swarm init: this node's promotion is not complete; force a new cluster on another manager",
   )
 }

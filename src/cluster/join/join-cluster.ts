@@ -7,7 +7,7 @@
 import type { JoinRequest } from '../interfaces.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument, SwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { findManagers } from '../discovery/find-managers.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
@@ -77,10 +77,7 @@ async function discoverManagers(start: StartContext, token: string): Promise<rea
   const { components, addresses, key } = start
   if (components.search?.isOnLink !== true) {
     const reason = 'discovery is disabled on this daemon (--discovery off)'
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
-      `swarm join: a manager address is required because ${reason}`,
-    )
+    throw invalidArgument(`swarm join: a manager address is required because ${reason}`)
   }
   const request = { token, nodeId: key.nodeId, listenHost: addresses.listen.host }
   return await findManagers(components, request)

@@ -5,7 +5,7 @@
  * (`store/report-limits.ts`) and rate (`report-rate.ts`). The leader checks this before a proposal
  * enters the log, and the mesh authenticates the caller's node ID.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument, SwarmError } from '../../base/errors.ts'
 import type { Origin } from '../../store/audit/audit-event.ts'
 import { packedLength } from '../../store/message-pack.ts'
 import { features } from '../../store/features.ts'
@@ -58,7 +58,7 @@ export function authorize(
     created + store.find('volumes', 'nodeId', nodeId).length > REPORTED_VOLUMES_MAX
   ) {
     const message = `node ${nodeId}: a worker may report at most ${REPORTED_VOLUMES_MAX} volumes`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw invalidArgument(message)
   }
 }
 
@@ -107,8 +107,7 @@ function assertStatus(store: StoreView, taskId: string, status: TaskStatus): voi
 function assertBytes(subject: string, value: unknown, maxBytes: number): void {
   const bytes = packedLength(value)
   if (bytes <= maxBytes) return
-  const message = `${subject} is ${bytes} bytes; a worker may report at most ${maxBytes}`
-  throw new SwarmError('INVALID_ARGUMENT', message)
+  throw invalidArgument(`${subject} is ${bytes} bytes; a worker may report at most ${maxBytes}`)
 }
 
 function isOwnReport(store: StoreView, nodeId: string, action: Action): boolean {

@@ -5,7 +5,7 @@
  * replaced. The same transaction retires the SPIFFE roots, so any leader can finish their rotation.
  */
 import type { NodeRevocation } from './node-revocation.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { distrustVolumes } from '../../control/volumes/volume-choices.ts'
 import { features } from '../../store/features.ts'
 import { readAuthority, retireRoots, waitForUrgentRotation } from '../../store/spiffe-authority.ts'
@@ -38,8 +38,7 @@ export async function revokeNode(
   const { id, requester } = request
   const member = swarm.manager()
   if (id === member.nodeId) {
-    const message = `node ${id} cannot revoke itself; revoke it from another manager`
-    throw new SwarmError('FAILED_PRECONDITION', message)
+    throw preconditionError(`node ${id} cannot revoke itself; revoke it from another manager`)
   }
   const isVoter = votersOf(member).includes(id)
   const revocation = assessExposure(member.context.store, { id, isVoter })

@@ -12,7 +12,7 @@
  */
 import type { Requester } from '../../identity/requester.ts'
 import type { Clock } from '../../base/clock.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError, preconditionError, SwarmError } from '../../base/errors.ts'
 import { features } from '../../store/features.ts'
 import { isOutOfSequence, proposeContended } from '../../store/transactions/contended-proposal.ts'
 import { waitForDemotion, withRole } from '../../store/demotion.ts'
@@ -103,8 +103,7 @@ function assertMayForceNewCluster(member: VoteRemover, { id, force }: RevokeRequ
     )
   }
   if (force) return
-  throw new SwarmError(
-    'FAILED_PRECONDITION',
+  throw preconditionError(
     `node ${name}: its vote cannot be removed, because the swarm has no quorum without it. With ` +
       '--force, this node first forces a new cluster and becomes the only manager',
   )
@@ -154,8 +153,7 @@ function promoteAgain(
 }
 
 function quorumLossError({ store }: VoteRemover, id: string, down: readonly string[]): SwarmError {
-  return new SwarmError(
-    'FAILED_PRECONDITION',
+  return preconditionError(
     `node ${formatNodeNames(store, [id])}: removing its vote would leave the swarm without a quorum, ` +
       `because these managers are down: ${formatNodeNames(store, down)}. Bring them back first, or use ` +
       '--force: they then lose their votes until they return, and the swarm depends on the ' +

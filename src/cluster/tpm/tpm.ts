@@ -8,7 +8,7 @@
  * - An object that is bound to PCRs lacks `userwithauth`, so only its policy can unseal it.
  */
 import type { Clock } from '../../base/clock.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError, SwarmError } from '../../base/errors.ts'
 import { TpmTools } from './tpm-tools.ts'
 
 export interface PcrSelection {
@@ -136,8 +136,7 @@ async function assertActive(tools: TpmTools, pcrs: PcrSelection | undefined): Pr
     .map(([, bank]) => bank)
   if (banks.includes(pcrs.bank)) return
   const choice = `(active banks: ${banks.join(', ') || 'none'}); change --unlock-tpm-pcrs`
-  const message = `the TPM's ${pcrs.bank} PCR bank is not active ${choice}`
-  throw new SwarmError('FAILED_PRECONDITION', message)
+  throw preconditionError(`the TPM's ${pcrs.bank} PCR bank is not active ${choice}`)
 }
 
 async function readPcrs(tools: TpmTools, pcrs: PcrSelection): Promise<readonly string[]> {
@@ -155,7 +154,7 @@ async function assertUnchanged(
   if (indexes.length === 0) return
   const subject = indexes.length === 1 ? 'PCR' : 'PCRs'
   const message = `${subject} ${pcrText({ ...pcrs, indexes })} changed after the key was sealed`
-  throw new SwarmError('FAILED_PRECONDITION', message)
+  throw preconditionError(message)
 }
 
 /** Returns the selected PCRs that still had their initial value, and so protect nothing. */

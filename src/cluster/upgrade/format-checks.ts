@@ -1,5 +1,5 @@
 /** Rejects proposals that need a newer format, and joining nodes that only read an older one. */
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { FIRST_FORMAT, formatOf, releaseOf } from '../../store/format.ts'
 import type { TableDefinitions } from '../../store/tables.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
@@ -33,8 +33,7 @@ export function proposalFormat(
   )
   if (needed === current) return current
   const lacking = formats.lacking(needed).join(', ') || 'the last node has only just been upgraded'
-  throw new SwarmError(
-    'FAILED_PRECONDITION',
+  throw preconditionError(
     `this needs Skein ${releaseOf(needed)} or later on every node: ${lacking}; upgrade them, ` +
       'or continue without them: skein swarm upgrade --force',
   )
@@ -56,5 +55,5 @@ export function assertCanReadLog(
   const { hostname, engineVersion } = description
   const needed = `this swarm needs Skein ${releaseOf(current)} or later`
   const message = `swarm join: ${needed}, and ${hostname} runs ${engineVersion}; upgrade it first`
-  throw new SwarmError('FAILED_PRECONDITION', message)
+  throw preconditionError(message)
 }

@@ -4,7 +4,7 @@
  * Once a member cannot read the swarm's format, it gets no Raft messages at all, as if it were
  * disconnected. Its tasks keep running, and it catches up when it returns with a newer release.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError, SwarmError } from '../../base/errors.ts'
 import type { Line, Message, SnapshotTransfer, Transport } from '../../raft/index.ts'
 import type { TransportHandler } from '../../raft/index.ts'
 import { readFormatByte } from '../../store/codec.ts'
@@ -59,10 +59,7 @@ export class FormatGate implements Transport {
     options: { readonly signal: AbortSignal },
   ): Promise<void> {
     if (this.#formats.isBehind(to)) {
-      throw new SwarmError(
-        'FAILED_PRECONDITION',
-        `snapshot to node ${to}: it runs an older release`,
-      )
+      throw preconditionError(`snapshot to node ${to}: it runs an older release`)
     }
     await this.#transport.sendSnapshot(to, transfer, options)
   }

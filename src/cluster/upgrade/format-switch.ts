@@ -6,7 +6,7 @@
  * be committed afterwards. The switch also waits for any change of voters to finish, and for the
  * rollout of a release (`suspension.ts`).
  */
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError, SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Mesh } from '../../mesh/interfaces.ts'
 import type { Origin } from '../../store/audit/audit-event.ts'
@@ -102,8 +102,7 @@ export class FormatSwitch {
     if (2 * ready > voters.length) return
     const names = others.map(({ id }) => store.get('nodes', id)?.description.hostname ?? id)
     const release = `Skein ${releaseOf(format)} or later`
-    throw new SwarmError(
-      'FAILED_PRECONDITION',
+    throw preconditionError(
       `swarm: ${ready} of ${voters.length} managers are up and run ${release}, but a majority ` +
         `is required; upgrade or start more of them: ${names.toSorted().join(', ')}`,
     )

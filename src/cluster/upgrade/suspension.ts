@@ -4,7 +4,7 @@
  * {@link suspendingRollout} to return undefined: the format switch (`format-switch.ts`) and all
  * data migrations (`migrations.ts`).
  */
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { ROLLOUT_ID, isAtLeast, type ReleaseRollout } from '../../store/tables/release-rollout.ts'
 import type { Change, StoreView } from '../../store/view.ts'
 
@@ -43,8 +43,7 @@ export function assertMayRaiseFormat(store: Store, { force }: { readonly force: 
   const isBusy = rollout.state === 'running' || rollout.turn !== undefined
   if (force && !isBusy) return
   const subject = `swarm: the upgrade to Skein ${rollout.version}`
-  throw new SwarmError(
-    'FAILED_PRECONDITION',
+  throw preconditionError(
     isBusy
       ? `${subject} is in progress, and nodes could not roll back after a change of format; ` +
           'wait for it to end: skein swarm upgrade --watch'

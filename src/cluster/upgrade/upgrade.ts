@@ -4,7 +4,7 @@
  */
 import * as z from 'zod'
 import type { SwarmUpgrade } from '../interfaces.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument, preconditionError, SwarmError } from '../../base/errors.ts'
 import type { Mesh } from '../../mesh/interfaces.ts'
 import { parseRequester, type Origin } from '../../store/audit/audit-event.ts'
 import type { Requester } from '../../identity/requester.ts'
@@ -54,10 +54,7 @@ export function serveUpgrades(
 
 function requestedFormat(format = IMPLIED_FORMAT): number {
   if (releaseOf(format) !== '') return format
-  throw new SwarmError(
-    'INVALID_ARGUMENT',
-    'swarm: the leader does not support the requested format',
-  )
+  throw invalidArgument('swarm: the leader does not support the requested format')
 }
 
 /**
@@ -75,7 +72,7 @@ export async function upgradeSwarm(
   if (without.length > 0 && !force) {
     const message = `swarm: not every node runs Skein ${release} or later: ${without.join(', ')}`
     const advice = 'upgrade them first, or continue without them: --force'
-    throw new SwarmError('FAILED_PRECONDITION', `${message}; ${advice}`)
+    throw preconditionError(`${message}; ${advice}`)
   }
   const { leader } = member.raft
   if (leader === undefined)
@@ -96,7 +93,7 @@ async function forwardToLeader(
   if ((formats.linked(leader) ?? LATEST_FORMAT) < LATEST_FORMAT) {
     const name = store.get('nodes', leader)?.description.hostname ?? leader
     const message = `swarm: the leader, ${name}, runs an older release; upgrade that node first`
-    throw new SwarmError('FAILED_PRECONDITION', message)
+    throw preconditionError(message)
   }
   return await mesh.request(leader, RAISE_METHOD, { ...requester, format: LATEST_FORMAT })
 }

@@ -6,7 +6,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { wallTimeText } from '../../base/clock.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError, invalidArgument, SwarmError } from '../../base/errors.ts'
 import { Listeners } from '../../base/listeners.ts'
 import type {
   AttachableNetworks,
@@ -295,8 +295,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     const container = this.#get(id)
     if (container.isAlive && !options.isForced) {
       const advice = 'Stop the container before attempting removal or force remove'
-      const message = `You cannot remove a running container ${id}. ${advice}`
-      throw new SwarmError('FAILED_PRECONDITION', message)
+      throw preconditionError(`You cannot remove a running container ${id}. ${advice}`)
     }
     await container.remove()
     await this.#forget(container, options.withVolumes)
@@ -305,7 +304,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   async rename(id: string, name: string): Promise<void> {
     const container = this.#get(id)
     if (name === '') {
-      throw new SwarmError('INVALID_ARGUMENT', 'Neither old nor new names may be empty')
+      throw invalidArgument('Neither old nor new names may be empty')
     }
     let oldName = ''
     await this.#withReservedName(name, (newName) =>

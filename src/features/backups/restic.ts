@@ -5,7 +5,7 @@
 import { spawn } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
 import { whenAborted } from '../../base/deadline.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { truncate } from '../../base/wording.ts'
 import type { RepositoryLocation, ResticSettings } from '../../formats/restic-settings.ts'
 import { provideProgram } from '../../host/carried/provide.ts'
@@ -61,7 +61,7 @@ export async function resticVersion(): Promise<string> {
   const version = (await readVersion(PROGRAMS.restic, await requireProgram(PROGRAMS.restic))) ?? '0'
   if (!isOlder(version, PROGRAMS.restic.minimum)) return version
   const message = `restic ${version} is too old; install ${PROGRAMS.restic.minimum} or later`
-  throw new SwarmError('FAILED_PRECONDITION', message)
+  throw preconditionError(message)
 }
 
 /** Whether this daemon has the privileges to run a program under another host name. */
@@ -238,6 +238,5 @@ async function requireProgram(program: HostProgram): Promise<string> {
   const [name = ''] = program.files
   const path = findTool(name)
   if (path !== undefined) return path
-  const message = `${name} is not installed on this node; ${installAdviceFor(program)}`
-  throw new SwarmError('FAILED_PRECONDITION', message)
+  throw preconditionError(`${name} is not installed on this node; ${installAdviceFor(program)}`)
 }

@@ -5,7 +5,7 @@
  */
 import * as z from 'zod'
 import { STATE_NAME, type SnapshotJson } from './api-types.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument, SwarmError } from '../../base/errors.ts'
 import { shellWord } from '../../base/wording.ts'
 import { sizeText } from '../../formats/size-text.ts'
 import { ANCESTORS_MAX } from '../../store/specs/volume-version.ts'
@@ -186,7 +186,7 @@ function assertOneBranch(snapshots: readonly Snapshot[], chosen: SnapshotJson): 
     `volume ${chosen.Volume} was still backed up on ${chosen.Node} after it had failed over to ` +
     `${other.hostname}; choose a snapshot by its ID, such as ${other.id.slice(0, SHORT_ID_LENGTH)} ` +
     `from ${other.hostname} or ${shortId(chosen)} from ${chosen.Node}`
-  throw new SwarmError('INVALID_ARGUMENT', message)
+  throw invalidArgument(message)
 }
 
 export function snapshotRows(snapshots: readonly Snapshot[]): SnapshotJson[] {
@@ -216,8 +216,7 @@ function rowsOfSite(rows: SnapshotJson[], reference: string, site: string): Snap
     throw new SwarmError('NOT_FOUND', `${problem}; to use another site's, add --from-site SITE`)
   }
   const other = siteOfRow(foreign)
-  throw new SwarmError(
-    'INVALID_ARGUMENT',
+  throw invalidArgument(
     `snapshot ${shortId(foreign)} has the data of site ${other}, and not of site ${site}; ` +
       `choose the node with --node, or confirm with --from-site ${shellWord(other)}`,
   )
@@ -242,7 +241,7 @@ export function chooseSnapshot(
   }
   if (!isLatest) {
     if (matches.length === 1) return { Snapshot: chosen, Warnings: [] }
-    throw new SwarmError('INVALID_ARGUMENT', `several snapshots begin with "${reference}"`)
+    throw invalidArgument(`several snapshots begin with "${reference}"`)
   }
   assertOneBranch(snapshots, chosen)
   // Replicas can have different volumes of the same name, and no clock says which one is meant.
@@ -255,7 +254,7 @@ export function chooseSnapshot(
   if (sibling !== undefined && !isShared(sibling)) {
     const choices = [sibling, chosen].map((row) => `${shortId(row)} for ${ownerOf(row)}`)
     const advice = `choose a snapshot by its ID, such as ${choices.join(' or ')}`
-    throw new SwarmError('INVALID_ARGUMENT', `several replicas have a ${subject}; ${advice}`)
+    throw invalidArgument(`several replicas have a ${subject}; ${advice}`)
   }
   const earlier = others.at(-1)
   if (earlier === undefined) return { Snapshot: chosen, Warnings: [] }

@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto'
 import { mkdir } from 'node:fs/promises'
 import { posix } from 'node:path'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { errorText, isSwarmError, invalidArgument, SwarmError } from '../../base/errors.ts'
 import { IgnoreRules } from '../../compose/ignore-rules.ts'
 import { decodeSource } from '../../compose/source-text.ts'
 import { unpackInRoot } from '../../containers/tar-in.ts'
@@ -152,10 +152,7 @@ async function readDockerfile(
     if (text !== undefined) return { path, text }
   }
   const reason = `there is no file named ${JSON.stringify(requested ?? 'Dockerfile')}`
-  throw new SwarmError(
-    'INVALID_ARGUMENT',
-    `build context: ${reason}; name the Dockerfile with --file`,
-  )
+  throw invalidArgument(`build context: ${reason}; name the Dockerfile with --file`)
 }
 
 /**
@@ -179,11 +176,11 @@ async function readText(directory: string, path: string): Promise<string | undef
   if (file === undefined) return undefined
   if ((await file.stat()).size <= TEXT_FILE_BYTES_MAX)
     return decodeSource(await file.readFile(), path)
-  throw new SwarmError('INVALID_ARGUMENT', `${path}: larger than the limit of 1 MiB`)
+  throw invalidArgument(`${path}: larger than the limit of 1 MiB`)
 }
 
 function tooLarge(bytesMax: number): SwarmError {
   const advice = 'list the files that the build does not need in .dockerignore'
   const limit = `${bytesMax / 1024 ** 2} MiB`
-  return new SwarmError('INVALID_ARGUMENT', `larger than the limit of ${limit}; ${advice}`)
+  return invalidArgument(`larger than the limit of ${limit}; ${advice}`)
 }

@@ -1,5 +1,5 @@
 /** Skein's routes for `skein ui` and `skein ui token`. */
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { decode } from '../../http/decode.ts'
 import { empty, json, type EmptyReply } from '../../http/reply.ts'
 import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
@@ -34,8 +34,7 @@ async function create(
   const { Name: name, Role: role } = decode(createBody, await jsonBody(request))
   const endpoint = components.dashboard.endpoint()
   if (endpoint === undefined) {
-    throw new SwarmError(
-      'FAILED_PRECONDITION',
+    throw preconditionError(
       'dashboard: this node does not serve it on the network; start the daemon with --ui-addr :9443, ' +
         'or run "skein ui", which does not need a token',
     )

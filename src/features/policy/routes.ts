@@ -1,5 +1,5 @@
 /** `/skein/policy`, a Skein extension: reads, replaces and checks the swarm's policy. */
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError, invalidArgument, preconditionError } from '../../base/errors.ts'
 import { PathError, formatPath } from '../../formats/value-path.ts'
 import { parsePolicy } from './document/parse-policy.ts'
 import { policyDocument } from './document/policy-document.ts'
@@ -63,7 +63,7 @@ async function postedPolicy(request: ApiRequest): Promise<PolicySpec> {
   } catch (error) {
     if (!(error instanceof PathError)) throw error
     const subject = formatPath(error.path) || 'request body'
-    throw new SwarmError('INVALID_ARGUMENT', `${subject}: ${error.message}`)
+    throw invalidArgument(`${subject}: ${error.message}`)
   }
 }
 
@@ -111,8 +111,7 @@ function assertEnforceable(
     ),
   )
   if (problems.length === 0) return
-  const message = ['the policy was not applied:', ...problems].join('\n')
-  throw new SwarmError('FAILED_PRECONDITION', message)
+  throw preconditionError(['the policy was not applied:', ...problems].join('\n'))
 }
 
 function writeAction(current: Policy | undefined, spec: PolicySpec | undefined): Action {

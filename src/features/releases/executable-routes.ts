@@ -1,5 +1,5 @@
 /** `/skein/executables`, a Skein extension: uploads an executable of a signed release. */
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument, SwarmError } from '../../base/errors.ts'
 import { isDigest, type Digest } from '../../image/oci/digest.ts'
 import { assertReleaseAccepted } from '../../trust/tuf/releases.ts'
 import { requireManager } from '../../api/access/manager.ts'
@@ -40,8 +40,7 @@ export function executableRoutes(components: ApiComponents & ReleaseComponents):
 function basesOf({ query }: ApiRequest): readonly Digest[] {
   const bases = query.getAll('base')
   if (bases.length <= BASES_MAX && bases.every(isDigest)) return bases
-  const message = `executable: base must be a SHA-256 digest, at most ${BASES_MAX} times`
-  throw new SwarmError('INVALID_ARGUMENT', message)
+  throw invalidArgument(`executable: base must be a SHA-256 digest, at most ${BASES_MAX} times`)
 }
 
 /** Nothing is stored unless it is signed. */
@@ -54,7 +53,7 @@ async function admit(
   const [version, architecture] = [request.query.get('version'), request.query.get('architecture')]
   if (!isDigest(digest) || version === null || architecture === null) {
     const message = 'executable: a SHA-256 digest, a version and an architecture are required'
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw invalidArgument(message)
   }
   assertReleaseAccepted(
     store,

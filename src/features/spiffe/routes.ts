@@ -1,7 +1,7 @@
 /** `/skein/identity`, a Skein extension: the settings, roots and bundle of the SPIFFE authority. */
 import { X509Certificate } from 'node:crypto'
 import * as z from 'zod'
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { byName } from '../../base/wording.ts'
 import {
   planRotation,
@@ -159,8 +159,7 @@ function hasRoots(authority: IdentityAuthority | undefined): boolean {
 function expectAuthority(store: StoreView): IdentityAuthority {
   const authority = readAuthority(store)
   if (authority !== undefined && hasRoots(authority)) return authority
-  throw new SwarmError(
-    'FAILED_PRECONDITION',
+  throw preconditionError(
     'the swarm has no identity authority yet. Give a service the label skein.identity=on, or run: ' +
       'skein identity update --trust-domain NAME',
   )

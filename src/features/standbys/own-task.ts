@@ -1,4 +1,4 @@
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument, SwarmError } from '../../base/errors.ts'
 import { nameList } from '../../base/wording.ts'
 import { shouldRun } from '../../control/model/task-state.ts'
 import { compareTaskStates, isTerminal, slotKey, type Task } from '../../store/tables/tasks.ts'
@@ -22,8 +22,7 @@ export function findOwnTask(tasks: readonly Task[], name: string): Task {
     .toSorted((a, b) => compareTaskStates(b.status.state, a.status.state))
   const names = [...new Set(live.map(slotName))].toSorted()
   if (names.length > 1) {
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
+    throw invalidArgument(
       `${name} has several tasks on this node; choose one of ${nameList(names)}`,
     )
   }

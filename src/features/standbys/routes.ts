@@ -4,7 +4,7 @@ import type { TakeoverOptions } from '../../agent/standby/interfaces.ts'
 import type { ApiComponents } from '../../api/components.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError, preconditionError, invalidArgument, SwarmError } from '../../base/errors.ts'
 import { json } from '../../http/reply.ts'
 import { flag, parameter, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
@@ -47,8 +47,7 @@ async function perform(
   const { store, agent, openOutbox } = components.ownNode()
   if (!features(store).standbys) {
     const release = requiredRelease('standbys')
-    const message = `task ${override} needs Skein ${release} or later on every node`
-    throw new SwarmError('FAILED_PRECONDITION', message)
+    throw preconditionError(`task ${override} needs Skein ${release} or later on every node`)
   }
   const outbox = await openOutbox()
   if (outbox === undefined)
@@ -84,10 +83,7 @@ async function takeOver(
 ): Promise<void> {
   const seconds = Number(request.query.get('timeout'))
   if (!(seconds >= 0 && seconds <= TIMEOUT_SECONDS_MAX))
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
-      `timeout: must be from 0 to ${TIMEOUT_SECONDS_MAX} seconds`,
-    )
+    throw invalidArgument(`timeout: must be from 0 to ${TIMEOUT_SECONDS_MAX} seconds`)
   using limit =
     seconds > 0 ? deadline(clock, seconds * 1000, 'takeover', request.signal) : undefined
   const options = { ...dataChoice(request), signal: (limit ?? request).signal }
@@ -95,8 +91,7 @@ async function takeOver(
     await ownNode().agent.controls.takeOver(task.ID, options)
   } catch (error) {
     if (!isSwarmError(error, 'TIMED_OUT')) throw error
-    throw new SwarmError(
-      'FAILED_PRECONDITION',
+    throw preconditionError(
       `task ${task.Name}: the takeover was called off, because it did not finish within ${seconds}s; ` +
         'see skein status, or allow more time with --timeout',
     )

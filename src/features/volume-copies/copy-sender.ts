@@ -1,7 +1,7 @@
 /** The source's session of a copy. */
 import { delay, wallTimeText, type Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError, invalidArgument, preconditionError, SwarmError } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { syncFileSystems } from '../../host/files/durable-directory.ts'
 import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
@@ -66,14 +66,14 @@ export class CopySender implements AsyncDisposable {
     if (step.type === 'send') return this.#open(context.signal)
     if (step.type === 'scan') return this.#queue.run(() => this.#scan(step, context))
     if (step.type === 'confirm') return this.#confirm(step.marks)
-    throw new SwarmError('INVALID_ARGUMENT', `copy: the source has no step "${step.type}"`)
+    throw invalidArgument(`copy: the source has no step "${step.type}"`)
   }
 
   /** Assembles a pack, which replaces the last but one. @throws INVALID_ARGUMENT */
   pack({ volume, parts }: PackRequest): Promise<Digest | null> {
     const outgoing = this.#outgoing.find((candidate) => candidate.volume.name === volume)
     if (outgoing === undefined || this.#queue.size > 0)
-      throw new SwarmError('INVALID_ARGUMENT', `volume ${volume}: unexpected request for chunks`)
+      throw invalidArgument(`volume ${volume}: unexpected request for chunks`)
     return this.#queue.run(async () => {
       this.#packs = this.#packs.slice(-1)
       const pack = await outgoing.pack(parts)
@@ -181,8 +181,7 @@ export class CopySender implements AsyncDisposable {
       } catch (error) {
         // This node's own UNAVAILABLE means that it cannot pause, which no retry would change.
         if (isSwarmError(error, 'UNAVAILABLE')) {
-          const message = `${error.message}; stop the container to copy its volume`
-          throw new SwarmError('FAILED_PRECONDITION', message)
+          throw preconditionError(`${error.message}; stop the container to copy its volume`)
         }
         if (!isSwarmError(error, 'ABORTED') || attempt === PAUSE_ATTEMPTS) throw error
         await delay(clock, PAUSE_RETRY_MS, signal)
@@ -248,9 +247,6 @@ export class CopySender implements AsyncDisposable {
   async #assertStopped(): Promise<void> {
     const name = await this.#activeVolume()
     if (name === undefined) return
-    throw new SwarmError(
-      'FAILED_PRECONDITION',
-      `volume ${name} is in use; stop its containers first`,
-    )
+    throw preconditionError(`volume ${name} is in use; stop its containers first`)
   }
 }

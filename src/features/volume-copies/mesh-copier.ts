@@ -4,7 +4,7 @@
  */
 import type { CopyProgress, CopyRequest, CopyResult, VolumeCopier } from './interfaces.ts'
 import type { Timer } from '../../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { errorText, isSwarmError, invalidArgument, SwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import type { Digest } from '../../image/oci/digest.ts'
 import type { RequestOptions } from '../../mesh/interfaces.ts'
@@ -54,7 +54,7 @@ export class MeshCopier implements VolumeCopier {
     const { clock, random, logIndex } = this.#components
     const volumes = checkedNames(request.volumes)
     if (fromNodeId === toNodeId)
-      throw new SwarmError('INVALID_ARGUMENT', 'copy: the source and the destination are one node')
+      throw invalidArgument('copy: the source and the destination are one node')
     const session = { ...options, id: newIdentifier(random) }
     await using source = new RemoteSession(this.#components, fromNodeId, session)
     await using destination = new RemoteSession(this.#components, toNodeId, session)
@@ -222,10 +222,7 @@ async function send(
 function checkedNames(names: readonly string[]): string[] {
   const invalid = names.find((name) => !VOLUME_NAME.test(name))
   if (invalid !== undefined)
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
-      `${JSON.stringify(invalid)} is not a valid volume name`,
-    )
+    throw invalidArgument(`${JSON.stringify(invalid)} is not a valid volume name`)
   if (names.length > 0 && names.length <= VOLUMES_MAX) return [...new Set(names)]
-  throw new SwarmError('INVALID_ARGUMENT', `copy: it takes between 1 and ${VOLUMES_MAX} volumes`)
+  throw invalidArgument(`copy: it takes between 1 and ${VOLUMES_MAX} volumes`)
 }

@@ -1,6 +1,6 @@
 /** `POST /skein/volumes/{name}/copy?from=NODE&to=NODE`: copies a volume between two nodes. */
 import { delay } from '../../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { errorText, isSwarmError, invalidArgument, preconditionError } from '../../base/errors.ts'
 import { pluralise } from '../../base/wording.ts'
 import { recordCopy } from '../../control/volumes/copy-records.ts'
 import { requireManager } from '../../api/access/manager.ts'
@@ -58,13 +58,13 @@ function parseRequest(
   const { store } = requireManager(components)
   const nodeIdOf = (name: string): string => {
     const reference = request.query.get(name) ?? ''
-    if (reference === '') throw new SwarmError('INVALID_ARGUMENT', `copy: "${name}" is required`)
+    if (reference === '') throw invalidArgument(`copy: "${name}" is required`)
     return findNode(store, reference).id
   }
   const choice = request.query.get('existing') ?? 'refuse'
   const existing = EXISTING_CHOICES.find((candidate) => candidate === choice)
   if (existing === undefined)
-    throw new SwarmError('INVALID_ARGUMENT', 'copy: "existing" must be refuse, keep or replace')
+    throw invalidArgument('copy: "existing" must be refuse, keep or replace')
   const nodes = { fromNodeId: nodeIdOf('from'), toNodeId: nodeIdOf('to') }
   const name = parameter(request, 'name')
   assertStaysAtSite(store, name, nodes)
@@ -82,8 +82,7 @@ function assertStaysAtSite(
   const nodeId = source === undefined ? fromNodeId : toNodeId
   const site = source ?? replaced
   if (isAtSite(store.get('nodes', nodeId), site)) return
-  throw new SwarmError(
-    'FAILED_PRECONDITION',
+  throw preconditionError(
     `volume ${name}: its data belongs to site ${site}, and node ${hostnameOf(store, nodeId)} is not ` +
       'there; to transfer the files as a new volume, use skein volume backup and skein volume restore',
   )

@@ -17,7 +17,7 @@
  */
 import { closeSync } from 'node:fs'
 import { resolve } from 'node:path'
-import { SwarmError, errorText } from '../../base/errors.ts'
+import { errorText, preconditionError, SwarmError } from '../../base/errors.ts'
 import { Listeners } from '../../base/listeners.ts'
 import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
@@ -350,10 +350,7 @@ export class Keeper {
       return
     const old = this.#connection
     if (old.pid(this.#native) === undefined) {
-      throw new SwarmError(
-        'FAILED_PRECONDITION',
-        'keeper: its process is not visible in this PID namespace',
-      )
+      throw preconditionError('keeper: its process is not visible in this PID namespace')
     }
     this.#connection = await this.#launchWith(sockets)
     this.#commands = undefined

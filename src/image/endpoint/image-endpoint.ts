@@ -7,7 +7,7 @@
  */
 import type { Random } from '../../base/random.ts'
 import { BoundedMap } from '../../base/bounded-map.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument, SwarmError } from '../../base/errors.ts'
 import type { Lazy } from '../../base/lazy.ts'
 import { isDigest, sha256, type Digest } from '../oci/digest.ts'
 import type { CommandComponents } from '../image-commands.ts'
@@ -120,7 +120,7 @@ export class ImageEndpoint implements EndpointImages {
 
   async referrers(digest: string, options: ReadOptions): Promise<ServedManifest> {
     if (!isDigest(digest)) {
-      throw new SwarmError('INVALID_ARGUMENT', `${JSON.stringify(digest)} is not a sha256 digest`)
+      throw invalidArgument(`${JSON.stringify(digest)} is not a sha256 digest`)
     }
     return toServedManifest(await (await this.#signatures()).referrers(digest, options))
   }
@@ -155,10 +155,7 @@ export class ImageEndpoint implements EndpointImages {
     const digest = sha256(pushed.bytes)
     const expected = parseReference(pushed.reference).digest
     if (expected !== undefined && expected !== digest) {
-      throw new SwarmError(
-        'INVALID_ARGUMENT',
-        `manifest: digest is ${digest}, expected ${expected}`,
-      )
+      throw invalidArgument(`manifest: digest is ${digest}, expected ${expected}`)
     }
     if (expected !== undefined && isAttestation(pushed.bytes)) {
       await this.#addPending(pushed.bytes)
@@ -232,7 +229,7 @@ export class ImageEndpoint implements EndpointImages {
         : [document.manifest.config, ...document.manifest.layers]
     const missing = children.find((child) => reader.sizeOf(child.digest) === undefined)
     if (missing === undefined) {
-      throw new SwarmError('INVALID_ARGUMENT', `manifest ${digest}: lists no images`)
+      throw invalidArgument(`manifest ${digest}: lists no images`)
     }
     throw new SwarmError('NOT_FOUND', `blob ${missing.digest}: not found; push it first`)
   }

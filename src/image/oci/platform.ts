@@ -5,7 +5,7 @@
  * is not an image. Source: containerd/platforms, `database.go` (normalisation) and `compare.go`
  * (compatible platforms in order of preference).
  */
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument } from '../../base/errors.ts'
 import { isWasmArchitecture } from '../../formats/wasm-platform.ts'
 
 /** The platform that an image is built for. */
@@ -75,10 +75,7 @@ export function parsePlatform(text: string): Platform {
   if (KNOWN_OS.test(text)) return normalisePlatform({ ...hostPlatform(), os: text })
   const onLinux = normalisePlatform({ os: 'linux', architecture: text })
   if (KNOWN_ARCHITECTURE.test(onLinux.architecture)) return onLinux
-  throw new SwarmError(
-    'INVALID_ARGUMENT',
-    `platform "${text}": expected a form such as linux/arm64/v8`,
-  )
+  throw invalidArgument(`platform "${text}": expected a form such as linux/arm64/v8`)
 }
 
 /** Whether the platform belongs to an image. Attestations use `unknown/unknown`. */

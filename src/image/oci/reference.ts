@@ -7,7 +7,7 @@
  */
 import { registryHost } from '../../formats/image-registry.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { SwarmError, catching, ignoreCode } from '../../base/errors.ts'
+import { catching, ignoreCode, invalidArgument, type SwarmError } from '../../base/errors.ts'
 import { isDigest, type Digest } from './digest.ts'
 
 /** A parsed reference. */
@@ -78,8 +78,5 @@ function canonicalName(name: string, reference: string): string {
 }
 
 function malformed(text: string, detail = ''): SwarmError {
-  return new SwarmError(
-    'INVALID_ARGUMENT',
-    `image ${JSON.stringify(text)}: invalid reference format${detail}`,
-  )
+  return invalidArgument(`image ${JSON.stringify(text)}: invalid reference format${detail}`)
 }

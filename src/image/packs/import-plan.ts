@@ -1,5 +1,5 @@
 /** Works out where each chunk of a pack will come from, without changing anything. */
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError, type SwarmError } from '../../base/errors.ts'
 import { parseNewName, type CommandComponents } from '../image-commands.ts'
 import { ChunkSet } from '../chunks/chunk-set.ts'
 import { CHUNK_DIGEST_BYTES, tarSizeBytes, uniqueChunkBytes } from '../chunks/layer-index.ts'
@@ -197,8 +197,7 @@ class ContentPlanner {
     )
     const subject = `image ${user?.reference ?? 'in the bundle'}`
     const { base = 'an earlier bundle' } = this.#options
-    return new SwarmError(
-      'FAILED_PRECONDITION',
+    return preconditionError(
       `${subject}: this bundle holds only the changes since ${base}, and no reachable node has ` +
         `the rest of layer ${digestHex(diffId).slice(0, 12)}; apply that bundle first, or ` +
         'create this one again without --since',

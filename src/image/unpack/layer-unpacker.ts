@@ -14,7 +14,7 @@ import { extname, join } from 'node:path'
 import { isSea } from 'node:sea'
 import type { Readable, Writable } from 'node:stream'
 import type { Clock } from '../../base/clock.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError, invalidArgument, SwarmError } from '../../base/errors.ts'
 import { digestFromHex, type Digest } from '../oci/digest.ts'
 import { DiskReserve } from '../storage/disk-reserve.ts'
 import { decompress } from '../archives/decompression.ts'
@@ -150,10 +150,7 @@ async function* readVerified(
   }
   if (digestFromHex(blobHash.digest('hex')) !== source.digest) throw corruptBlob(source)
   if (digestFromHex(tarHash.digest('hex')) !== source.diffId) {
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
-      `${subject}: uncompressed content does not match its diff_id`,
-    )
+    throw invalidArgument(`${subject}: uncompressed content does not match its diff_id`)
   }
 }
 
@@ -307,7 +304,7 @@ async function* moduleAsTar(
     yield chunk
   }
   if (!head.equals(MAGIC)) {
-    throw new SwarmError('INVALID_ARGUMENT', `${subject}: not a WebAssembly module`)
+    throw invalidArgument(`${subject}: not a WebAssembly module`)
   }
   yield Buffer.concat([tarPadding(sizeBytes), tarEnd()])
 }

@@ -8,7 +8,7 @@
 import { randomBytes } from 'node:crypto'
 import type { Connection } from '@libp2p/interface'
 import { delay, type Clock } from '../../base/clock.ts'
-import { errorText, isSwarmError, SwarmError } from '../../base/errors.ts'
+import { errorText, isSwarmError, preconditionError, SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import {
@@ -142,10 +142,7 @@ export class JoinServer {
     using timeout = deadline(this.#clock, JOIN_PROOF_TIMEOUT_MS, 'join')
     const hello = expectType(await exchange.receive(timeout.signal), 'hello')
     if (hello.version !== JOIN_VERSION) {
-      throw new SwarmError(
-        'FAILED_PRECONDITION',
-        `join: protocol version ${hello.version} is not supported`,
-      )
+      throw preconditionError(`join: protocol version ${hello.version} is not supported`)
     }
     if (hello.nonce.length !== JOIN_NONCE_BYTES) {
       throw new SwarmError('UNAUTHENTICATED', 'join: malformed nonce')
@@ -198,10 +195,7 @@ export class JoinServer {
   #buildChallenge(context: ProofContext, candidates: readonly JoinCandidate[]): JoinMessage {
     const certificate = this.#authority.certificate()
     if (certificate === undefined) {
-      throw new SwarmError(
-        'FAILED_PRECONDITION',
-        'join: this node is not a manager; use the address of a manager',
-      )
+      throw preconditionError('join: this node is not a manager; use the address of a manager')
     }
     const proofs = candidates.map(({ secret }) => joinProof(secret, 'manager', context))
     const [workerProof = randomBytes(JOIN_NONCE_BYTES), managerProof = workerProof] = proofs
@@ -310,10 +304,7 @@ export function expectType<T extends JoinMessage['type']>(
 /** Only managers can decrypt the join secrets, so a failure is reported as "not a manager". */
 function mapNotManager(error: unknown): unknown {
   if (!isSwarmError(error, 'NOT_MANAGER')) return error
-  return new SwarmError(
-    'FAILED_PRECONDITION',
-    'join: this node is not a manager; use the address of a manager',
-  )
+  return preconditionError('join: this node is not a manager; use the address of a manager')
 }
 
 /**

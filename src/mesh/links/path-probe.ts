@@ -12,7 +12,7 @@ import { createSocket, type Socket } from 'node:dgram'
 import { isIPv6 } from 'node:net'
 import * as z from 'zod'
 import { delay, type Clock } from '../../base/clock.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError, preconditionError } from '../../base/errors.ts'
 import type { MeshHost } from '../mesh.ts'
 import { meshMethod } from '../../base/mesh-method.ts'
 
@@ -45,10 +45,7 @@ export function servePathProbes(mesh: ProbeMesh): void {
   mesh.handle(METHOD, async ({ port, bytes: wantedBytes }, nodeId) => {
     const address = addressOf(mesh, nodeId)
     if (address === undefined) {
-      throw new SwarmError(
-        'FAILED_PRECONDITION',
-        'path probe: no direct link to the requesting node',
-      )
+      throw preconditionError('path probe: no direct link to the requesting node')
     }
     const maxBytes = mesh.measure(nodeId)?.packetBytes ?? ETHERNET_BYTES
     const bytes = Math.min(maxBytes, Math.max(MIN_MTU_BYTES, wantedBytes))

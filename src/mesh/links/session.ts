@@ -9,7 +9,7 @@
 import type { Socket } from 'node:net'
 import type { Connection } from '@libp2p/interface'
 import type { Clock, Timer } from '../../base/clock.ts'
-import { errorText, SwarmError } from '../../base/errors.ts'
+import { errorText, preconditionError, SwarmError } from '../../base/errors.ts'
 import { COMMAND_BYTES_MAX, INFLIGHT_BYTES_MAX } from '../../raft/runtime/options.ts'
 import { ipOf, withoutPeerId } from '../addresses.ts'
 import { CongestionWindow } from '../streams/congestion-window.ts'
@@ -230,7 +230,7 @@ export class Session {
 
   attachRaft(stream: MuxedStream): void {
     if (this.#raft !== undefined || this.#status === 'closed') {
-      stream.abort(new SwarmError('FAILED_PRECONDITION', 'this session already has a raft stream'))
+      stream.abort(preconditionError('this session already has a raft stream'))
       return
     }
     const limits = { frameBytesMax: RAFT_FRAME_BYTES_MAX, queueBytesMax: RAFT_QUEUE_BYTES_MAX }
@@ -246,9 +246,7 @@ export class Session {
 
   attachControl(stream: MuxedStream): void {
     if (this.#control !== undefined || this.#status === 'closed') {
-      stream.abort(
-        new SwarmError('FAILED_PRECONDITION', 'this session already has a control stream'),
-      )
+      stream.abort(preconditionError('this session already has a control stream'))
       return
     }
     const { clock, handlers } = this.#components
@@ -369,13 +367,12 @@ export class Session {
   #onHello(hello: Hello): void {
     if (hello.version !== this.#peers.self.version) {
       this.#events.onVersionMismatch(hello.version)
-      throw new SwarmError(
-        'FAILED_PRECONDITION',
+      throw preconditionError(
         `node ${this.#peers.nodeId} uses mesh protocol version ${hello.version}`,
       )
     }
     if (hello.nodeId !== this.#peers.nodeId || this.#peerHello !== undefined) {
-      throw new SwarmError('FAILED_PRECONDITION', `node ${this.#peers.nodeId}: unexpected hello`)
+      throw preconditionError(`node ${this.#peers.nodeId}: unexpected hello`)
     }
     this.#peerHello = hello
     this.#maybeUp()

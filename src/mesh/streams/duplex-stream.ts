@@ -9,7 +9,7 @@
  * resets the stream.
  */
 import { encode } from 'msgpackr'
-import { errorText, isSwarmError, SwarmError } from '../../base/errors.ts'
+import { errorText, isSwarmError, invalidArgument, SwarmError } from '../../base/errors.ts'
 import { asFields, decodeMessagePack, stringField } from './control-message.ts'
 import {
   decodeAcknowledgement,
@@ -87,7 +87,7 @@ export class DuplexStream implements Duplex {
   async sendHeader(streamHeader: StreamHeader): Promise<void> {
     const body = encode(streamHeader)
     if (body.length > STREAM_HEADER_BYTES_MAX) {
-      throw new SwarmError('INVALID_ARGUMENT', `stream ${streamHeader.method}: header is too large`)
+      throw invalidArgument(`stream ${streamHeader.method}: header is too large`)
     }
     this.#writer.send(encodeDuplexFrame(FRAME_KIND.header, body))
     await this.#handshake.promise
@@ -99,8 +99,7 @@ export class DuplexStream implements Duplex {
    */
   async receiveHeader(): Promise<StreamHeader> {
     const streamHeader = await this.#handshake.promise
-    if (streamHeader === 'accepted')
-      throw new SwarmError('INVALID_ARGUMENT', 'stream: missing header')
+    if (streamHeader === 'accepted') throw invalidArgument('stream: missing header')
     return streamHeader
   }
 
@@ -214,7 +213,7 @@ export class DuplexStream implements Duplex {
         this.#handshake.resolve('accepted')
         return
       default:
-        throw new SwarmError('INVALID_ARGUMENT', `stream frame: unknown kind ${frame[0]}`)
+        throw invalidArgument(`stream frame: unknown kind ${frame[0]}`)
     }
   }
 

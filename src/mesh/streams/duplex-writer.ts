@@ -5,7 +5,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument, SwarmError } from '../../base/errors.ts'
 import type { CongestionWindow } from './congestion-window.ts'
 import {
   type Acknowledgement,
@@ -89,10 +89,7 @@ export class DuplexWriter {
     this.#receivedBytes += receivedBytes
     this.#consumedBytes += consumedBytes
     if (this.#receivedBytes > this.#sentBytes || this.#consumedBytes > this.#receivedBytes) {
-      throw new SwarmError(
-        'INVALID_ARGUMENT',
-        'stream: the peer acknowledged bytes that were not sent',
-      )
+      throw invalidArgument('stream: the peer acknowledged bytes that were not sent')
     }
     if (receivedBytes > 0) this.#window.onAcknowledged(receivedBytes, this.#acknowledgedDelayMs())
     this.#wakeWriter()

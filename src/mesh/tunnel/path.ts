@@ -4,7 +4,7 @@
  * entry is its authenticated caller, and no node appears twice.
  */
 import * as z from 'zod'
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument, SwarmError } from '../../base/errors.ts'
 import { meshStream } from '../../base/mesh-method.ts'
 
 /** Maximum number of relays in a path. Each costs two links, plus CPU and memory. */
@@ -37,16 +37,13 @@ interface Hop {
  */
 export function checkPosition({ path, at }: TunnelPosition, { self, caller }: Hop): void {
   if (path.length > RELAYS_MAX + 2) {
-    throw new SwarmError('INVALID_ARGUMENT', `tunnel: more than ${RELAYS_MAX} relays`)
+    throw invalidArgument(`tunnel: more than ${RELAYS_MAX} relays`)
   }
   if (new Set(path).size !== path.length) {
-    throw new SwarmError('INVALID_ARGUMENT', 'tunnel: the path contains a loop')
+    throw invalidArgument('tunnel: the path contains a loop')
   }
   if (at < 1 || path[at] !== self || path.length < 3) {
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
-      'tunnel: this node is not at the stated position in the path',
-    )
+    throw invalidArgument('tunnel: this node is not at the stated position in the path')
   }
   if (path[at - 1] !== caller) {
     throw new SwarmError(

@@ -2,7 +2,7 @@
  * Pure functions that allocate subnets and addresses for node-local networks. A subnet never
  * overlaps a range that the host has an address in or a route to.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError, invalidArgument, SwarmError } from '../../base/errors.ts'
 import {
   ADDRESS_BITS,
   blockContains,
@@ -100,7 +100,7 @@ export function assertFree(name: string, subnet: string, taken: readonly TakenRa
   if (overlap === undefined) return
   const other = `${overlap.range} (${overlap.holder})`
   const message = `network ${name}: subnet ${subnet} overlaps with ${other}; choose another`
-  throw new SwarmError('FAILED_PRECONDITION', message)
+  throw preconditionError(message)
 }
 
 /**
@@ -121,8 +121,7 @@ export function chooseAddress(
   if (requested !== undefined) {
     const found = locateAddress(network, family, requested)
     if (isFree(found.address)) return found
-    const message = `network ${network.name}: address ${requested} is already in use`
-    throw new SwarmError('FAILED_PRECONDITION', message)
+    throw preconditionError(`network ${network.name}: address ${requested} is already in use`)
   }
   for (const subnet of subnets) {
     const address = lowestAddress(subnet, isFree)
@@ -234,5 +233,5 @@ function lowestAddress(
 }
 
 function invalid(name: string, problem: string): SwarmError {
-  return new SwarmError('INVALID_ARGUMENT', `network ${name}: ${problem}`)
+  return invalidArgument(`network ${name}: ${problem}`)
 }

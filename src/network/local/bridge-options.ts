@@ -1,6 +1,6 @@
 /** The driver options of node-local networks (`network create -o`), with Docker's names. */
 import { isIPv4, isIPv6 } from 'node:net'
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument, SwarmError } from '../../base/errors.ts'
 import type { IpFamily } from '../../base/ip-block.ts'
 import {
   BRIDGE_OPTION,
@@ -96,8 +96,7 @@ export function assertBridgeOptions(request: LocalNetworkRequest): void {
   const { name, options = {} } = request
   const mtu = parseMtu(name, options) ?? IPV6_MTU_MIN
   if (wantsIpv6(request) && mtu < IPV6_MTU_MIN) {
-    const message = `network ${name}: IPv6 needs an MTU of at least ${IPV6_MTU_MIN}`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw invalidArgument(`network ${name}: IPv6 needs an MTU of at least ${IPV6_MTU_MIN}`)
   }
   for (const [option, value] of Object.entries(options)) {
     if (option === MTU_OPTION) continue
@@ -108,7 +107,7 @@ export function assertBridgeOptions(request: LocalNetworkRequest): void {
       throw new SwarmError('UNIMPLEMENTED', message)
     }
     if (isValid(value)) continue
-    throw new SwarmError('INVALID_ARGUMENT', `network ${name}: ${option} "${value}" ${requirement}`)
+    throw invalidArgument(`network ${name}: ${option} "${value}" ${requirement}`)
   }
 }
 

@@ -10,7 +10,7 @@
  */
 import { existsSync } from 'node:fs'
 import type { Timer } from '../../base/clock.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError, preconditionError, SwarmError } from '../../base/errors.ts'
 import { gatewayOf } from '../../base/ipv4.ts'
 import { PREDEFINED_NETWORK, isSwarmEndpoint } from './local-network.ts'
 import type {
@@ -151,8 +151,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
       }
       const names = [...this.endpointsOf(id).values()].map(({ containerName }) => containerName)
       if (names.length > 0) {
-        const message = `network ${name} has active endpoints: ${names.join(', ')}`
-        throw new SwarmError('FAILED_PRECONDITION', message)
+        throw preconditionError(`network ${name} has active endpoints: ${names.join(', ')}`)
       }
       if (typeof this.#drivers !== 'string') await this.#drivers.kernel.drop(network)
       await this.#registry.remove(id)
@@ -197,8 +196,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
       const existing = this.#requireContainer(containerId)
       if (existing.endpoints.some(({ network }) => network === request.network)) {
         const name = this.find(request.network)?.name ?? request.network
-        const message = `container ${existing.name} is already on network ${name}`
-        throw new SwarmError('FAILED_PRECONDITION', message)
+        throw preconditionError(`container ${existing.name} is already on network ${name}`)
       }
       const endpoint = await this.#addEndpoint(drivers, existing, request)
       const endpoints = [...existing.endpoints, endpoint]

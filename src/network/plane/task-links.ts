@@ -13,7 +13,7 @@
 import { closeSync, existsSync, openSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { join } from 'node:path'
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError, invalidArgument, SwarmError } from '../../base/errors.ts'
 import { createNamespace, removeNamespace } from '../namespaces.ts'
 import { decodeLink } from '../netlink/rtnetlink/link-reply.ts'
 import { dumpLinks, newLink, setBridgePort, setLink } from '../netlink/rtnetlink/link.ts'
@@ -217,7 +217,7 @@ export class TaskLinks implements AsyncDisposable {
   async #connect(taskId: string, link: TaskLink, { device }: VethEnd): Promise<void> {
     const bridge = await findLink(this.#socket, link.bridge)
     if (bridge === undefined) {
-      throw new SwarmError('FAILED_PRECONDITION', `device "${link.bridge}" does not exist`)
+      throw preconditionError(`device "${link.bridge}" does not exist`)
     }
     const netnsFd = openSync(this.namespacePath(taskId), 'r')
     try {
@@ -249,8 +249,7 @@ export class TaskLinks implements AsyncDisposable {
    */
   async #setUpPort(name: string, { cidr, isGuarded = false }: TaskLink): Promise<void> {
     const port = await findLink(this.#socket, name)
-    if (port === undefined)
-      throw new SwarmError('FAILED_PRECONDITION', `device "${name}" no longer exists`)
+    if (port === undefined) throw preconditionError(`device "${name}" no longer exists`)
     await requestAll(this.#socket, [
       setBridgePort(port.index, { ...portFlags(isGuarded), learning: false }),
       setBridgeEntry(port.index, taskMac(cidr)),
@@ -263,7 +262,7 @@ export class TaskLinks implements AsyncDisposable {
     const parent = await findLink(this.#socket, extra.parent)
     if (parent === undefined) {
       const message = `device "${extra.parent}" does not exist; check the network's parent option`
-      throw new SwarmError('FAILED_PRECONDITION', message)
+      throw preconditionError(message)
     }
     const kind = extraKind(extra, parent.index)
     // A macvlan's MAC address is derived from its IP address. An ipvlan shares its parent's.
@@ -321,7 +320,7 @@ async function requireLink(
 ): Promise<{ readonly index: number }> {
   const link = await findLink(socket, name)
   if (link !== undefined) return link
-  throw new SwarmError('FAILED_PRECONDITION', `device "${name}" no longer exists`)
+  throw preconditionError(`device "${name}" no longer exists`)
 }
 
 const MACVLAN_MODES = ['private', 'vepa', 'bridge', 'passthru'] as const
@@ -338,8 +337,5 @@ function extraKind(extra: ExtraLink, parent: number): LinkKind {
 function parseMode<T extends string>(modes: readonly T[], mode: string, kind: string): T {
   const found = modes.find((candidate) => candidate === mode)
   if (found !== undefined) return found
-  throw new SwarmError(
-    'INVALID_ARGUMENT',
-    `${kind} mode "${mode}" is not one of ${modes.join(', ')}`,
-  )
+  throw invalidArgument(`${kind} mode "${mode}" is not one of ${modes.join(', ')}`)
 }

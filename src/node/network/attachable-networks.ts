@@ -4,7 +4,7 @@
  * containers use this class instead of the membership itself.
  */
 import { taskNetworking } from '../../agent/task-plan.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError, SwarmError } from '../../base/errors.ts'
 import { taskMac } from '../../host/kernel-names.ts'
 import { ipv4Range } from '../../base/ipv4.ts'
 import {
@@ -140,12 +140,11 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayDataPl
     if (!features(store).attachableNetworks) {
       const release = releaseWithout('attachableNetworks')
       const advice = 'upgrade them, or run skein swarm upgrade --force to continue without them'
-      const message = `${subject} while the swarm has nodes of Skein ${release}; ${advice}`
-      throw new SwarmError('FAILED_PRECONDITION', message)
+      throw preconditionError(`${subject} while the swarm has nodes of Skein ${release}; ${advice}`)
     }
     if (taskNetworks?.plane !== undefined) return { found, taskNetworks, membership }
     const reason =
       'it uses the userspace load balancer and has no overlay; run skein info to see why'
-    throw new SwarmError('FAILED_PRECONDITION', `${subject} on this node: ${reason}`)
+    throw preconditionError(`${subject} on this node: ${reason}`)
   }
 }

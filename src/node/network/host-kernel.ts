@@ -10,7 +10,7 @@
 import type { SwarmSettings } from '../../runtime/choose-executor.ts'
 import { BridgeTaskNetworks } from '../../runtime/bridge-task-networks.ts'
 import type { TaskNetworks } from '../../runtime/executor.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { errorText, isSwarmError, preconditionError, SwarmError } from '../../base/errors.ts'
 import { gatewayOf } from '../../base/ipv4.ts'
 import { PacketCarrier, type CarrierComponents } from '../../network/carrier/packet-carrier.ts'
 import { resetDirectFlows } from '../../network/dns/port-redirect.ts'
@@ -239,10 +239,7 @@ export class HostKernel {
   openEcho(address: string, onReply: (answer: EchoReply) => void): Promise<EchoSocket> {
     const { kernel } = this.#host
     if (kernel !== undefined) return openEchoSocket(kernel.native, { address }, onReply)
-    throw new SwarmError(
-      'FAILED_PRECONDITION',
-      'overlay: this node uses the userspace load balancer',
-    )
+    throw preconditionError('overlay: this node uses the userspace load balancer')
   }
 
   /** Opens a node's data plane; undefined in userspace mode. @throws NetlinkError */

@@ -1,5 +1,5 @@
 /** A node's CDI devices. Their specs are read, and the parser is loaded, only on request. */
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
 import { cdiNames } from '../../store/specs/device-options.ts'
 import { offersHostAccess } from '../../store/tables/node-devices.ts'
@@ -30,11 +30,10 @@ export class CdiDevices {
     if (names.length === 0) return plan
     if (!offersHostAccess(executor)) {
       const reason = `the runtime "${builtinRuntimeName(executor)}" cannot pass devices`
-      const message = `device ${names.join(', ')}: ${reason}; use an ordinary container`
-      throw new SwarmError('INVALID_ARGUMENT', message)
+      throw invalidArgument(`device ${names.join(', ')}: ${reason}; use an ordinary container`)
     }
     const deviceEdits = await (await this.read()).editsFor(names)
-    if (typeof deviceEdits === 'string') throw new SwarmError('INVALID_ARGUMENT', deviceEdits)
+    if (typeof deviceEdits === 'string') throw invalidArgument(deviceEdits)
     return { ...plan, deviceEdits }
   }
 }

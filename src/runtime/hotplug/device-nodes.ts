@@ -4,7 +4,7 @@
  */
 import { lchown, mkdir, rename, stat, unlink } from 'node:fs/promises'
 import { basename, dirname } from 'node:path'
-import { SwarmError, ignoreErrno } from '../../base/errors.ts'
+import { ignoreErrno, preconditionError } from '../../base/errors.ts'
 import { toByteString, type Directory } from '../../host/files/rooted-files.ts'
 import { makeNode } from '../../host/system-calls.ts'
 import type { DeviceNode } from '../oci/devices.ts'
@@ -22,10 +22,7 @@ export async function placeNode(
   const { path, type, major, minor, fileMode } = node
   await using parent = await openParent(root, path, withHostOwner(ROOT, mapping))
   if (parent === undefined) {
-    throw new SwarmError(
-      'FAILED_PRECONDITION',
-      `${dirname(path)} is not a directory in the container`,
-    )
+    throw preconditionError(`${dirname(path)} is not a directory in the container`)
   }
   if (await isHostDev(parent)) return
   const temporary = parent.at(TEMPORARY_NAME)

@@ -5,7 +5,7 @@
 import { readdir, realpath, stat } from 'node:fs/promises'
 import { existsSync, type Stats } from 'node:fs'
 import { join, resolve } from 'node:path'
-import { SwarmError, hasErrno } from '../../base/errors.ts'
+import { hasErrno, invalidArgument, type SwarmError } from '../../base/errors.ts'
 import { isAtOrBelow } from '../../host/mount-table.ts'
 import { DEVICE_RULE, isCdiName, type DeviceMapping } from '../../store/specs/device-options.ts'
 import type { DeviceEdits } from '../cdi/device-edits.ts'
@@ -178,7 +178,7 @@ async function resolveBlockLimits(limits: readonly BlockDeviceLimit[]): Promise<
 /** The kernel limits only whole disks, and reports "no such device" for anything else. */
 async function findDisk(path: string): Promise<DeviceNode> {
   const refuse = (reason: string): SwarmError =>
-    new SwarmError('INVALID_ARGUMENT', `block I/O limit for ${path}: ${reason}`)
+    invalidArgument(`block I/O limit for ${path}: ${reason}`)
   if (!existsSync(path)) throw refuse('no such device; lsblk lists the disks of the node')
   const node = toDeviceNode(path, await stat(path))
   if (node?.type !== 'b') throw refuse('not a block device; lsblk lists the disks of the node')
@@ -206,8 +206,7 @@ async function requireDevices(mapping: DeviceMapping): Promise<HostDevice[]> {
   const found = await findDevices(mapping)
   if (typeof found !== 'string') return found
   const subject = `custom device "${mapping.source}"`
-  const message = `error gathering device information while adding ${subject}: ${found}`
-  throw new SwarmError('INVALID_ARGUMENT', message)
+  throw invalidArgument(`error gathering device information while adding ${subject}: ${found}`)
 }
 
 async function listDevices({ source, target, access }: DeviceMapping): Promise<HostDevice[]> {
@@ -231,7 +230,7 @@ export function isPseudoTerminal({ node: { type, major } }: HostDevice): boolean
 async function terminalMount({ source, node: { path } }: HostDevice): Promise<OciMount> {
   if (path.startsWith('/dev/pts/')) {
     const advice = `choose another path in the container, as in ${source}:/dev/ttyS0`
-    throw new SwarmError('INVALID_ARGUMENT', `device ${source}: /dev/pts is private; ${advice}`)
+    throw invalidArgument(`device ${source}: /dev/pts is private; ${advice}`)
   }
   const options = ['bind', 'rprivate', 'nosuid', 'noexec']
   return { destination: path, type: 'bind', source: await realpath(source), options }
@@ -256,7 +255,7 @@ function toDeviceNode(path: string, { rdev, mode, uid, gid }: Stats): DeviceNode
 export function parseRule(text: string): DeviceRule[] {
   const match = DEVICE_RULE.exec(text)
   if (match === null) {
-    throw new SwarmError('INVALID_ARGUMENT', `invalid device cgroup rule format: '${text}'`)
+    throw invalidArgument(`invalid device cgroup rule format: '${text}'`)
   }
   const [, type = 'a', major = '*', minor = '*', access = ''] = match
   // Given the type `a`, cgroup v1 ignores the numbers and the access, and allows everything.

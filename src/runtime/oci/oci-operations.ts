@@ -2,7 +2,7 @@
 import { writeFile } from 'node:fs/promises'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError, type SwarmError } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
 import type {
   ContainerUsage,
@@ -149,7 +149,7 @@ export class OciOperations
     }
     if (existsSync(rootfs)) return rootfs
     const reason = 'it has exited and its files have been removed'
-    throw new SwarmError('FAILED_PRECONDITION', `container ${files.id}: ${reason}`)
+    throw preconditionError(`container ${files.id}: ${reason}`)
   }
 
   async #attach(files: TaskFiles): Promise<ProcessSession> {
@@ -174,8 +174,7 @@ export class OciOperations
 }
 
 export function pausedError(id: string): SwarmError {
-  const message = `Container ${id} is paused, unpause the container before exec`
-  return new SwarmError('FAILED_PRECONDITION', message)
+  return preconditionError(`Container ${id} is paused, unpause the container before exec`)
 }
 
 /**

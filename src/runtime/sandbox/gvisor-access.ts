@@ -5,7 +5,7 @@ import { existsSync } from 'node:fs'
 import { rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument, SwarmError } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import type { Logger } from '../../base/log.ts'
 import { isAlive, signalProcess } from '../../host/process-identity.ts'
@@ -34,8 +34,7 @@ export function gvisorAccess(runtime: OciRuntime, log: Logger): ContainerAccess 
       // This works even if the sandbox is paused or hangs.
       if (signal === SIGKILL) return signalProcess(init, signal)
       if (!isRealTime(signal)) return signalSandbox(runtime, { id, init }, signal)
-      const message = `signal ${signal}: gVisor cannot deliver real-time signals`
-      throw new SwarmError('INVALID_ARGUMENT', message)
+      throw invalidArgument(`signal ${signal}: gVisor cannot deliver real-time signals`)
     },
     isFrozen,
     async setFrozen(files, _pid, frozen) {

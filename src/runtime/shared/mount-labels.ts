@@ -7,7 +7,7 @@
 import { existsSync } from 'node:fs'
 import { readdir, realpath } from 'node:fs/promises'
 import { dirname, relative, resolve } from 'node:path'
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument } from '../../base/errors.ts'
 import { findMount, isAtOrBelow, readMountTable, type MountEntry } from '../../host/mount-table.ts'
 import { VOLUME_NAME } from '../../store/specs/local-volume.ts'
 import { relabelKey, type Relabelling } from '../../store/specs/relabel-options.ts'
@@ -96,8 +96,7 @@ async function assertNotProtected(
     ownDirectories.some((own) => isAtOrBelow(path, own) || isAtOrBelow(own, path))
   const refused = paths.find((path) => isProtected(path) && !isInVolume(path))
   if (refused === undefined) return
-  throw new SwarmError(
-    'INVALID_ARGUMENT',
+  throw invalidArgument(
     `SELinux relabeling of ${refused} is not allowed, because the host depends on its labels; ` +
       'remove the option z or Z, and use the security option label=disable instead',
   )

@@ -2,7 +2,7 @@
 import { existsSync, statSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { isAbsolute, resolve } from 'node:path'
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument, type SwarmError } from '../../base/errors.ts'
 import {
   isDockerSocket,
   mountOptionProblem,
@@ -227,6 +227,5 @@ function settingName(option: string): string {
 }
 
 function invalidMount(mount: MountSpec, reason: string): SwarmError {
-  const message = `invalid mount config for type "${mount.Type}": ${reason}`
-  return new SwarmError('INVALID_ARGUMENT', message)
+  return invalidArgument(`invalid mount config for type "${mount.Type}": ${reason}`)
 }

@@ -4,7 +4,7 @@
  * host's mount passes such events on. Source: mount_namespaces(7).
  */
 import { resolve } from 'node:path'
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument } from '../../base/errors.ts'
 import { findHostMount, isAtOrBelow } from '../../host/mount-table.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 
@@ -43,8 +43,7 @@ export function bindPropagation(mount: MountSpec, paths: BindPaths): string {
   const needsShared = isSharedBind(mount)
   if (needsShared ? isShared === true : canFollow) return requested
   const kind = needsShared ? 'shared' : 'shared or slave'
-  throw new SwarmError(
-    'INVALID_ARGUMENT',
+  throw invalidArgument(
     `path ${source} is mounted on ${point} but it is not a ${kind} mount; ` +
       `run "mount --make-rshared ${point}" on the node, or remove the option ${requested}`,
   )

@@ -3,7 +3,7 @@
  * `/etc/passwd` and `/etc/group`. A number is always treated as an ID, because an image could name
  * its root user `1234`.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument } from '../../base/errors.ts'
 import { ID_MAX, parseGroups, parseId, parsePasswd } from '../../formats/user-database.ts'
 import type { GroupEntry, PasswdEntry } from '../../formats/user-database.ts'
 
@@ -47,10 +47,7 @@ function findUser(name: string, entries: readonly PasswdEntry[]): PasswdEntry {
   }
   const entry = entries.find((candidate) => candidate.name === name)
   if (entry !== undefined) return entry
-  throw new SwarmError(
-    'INVALID_ARGUMENT',
-    `unable to find user ${name}: no matching entries in passwd file`,
-  )
+  throw invalidArgument(`unable to find user ${name}: no matching entries in passwd file`)
 }
 
 function defaultEntry(uid: number): PasswdEntry {
@@ -61,10 +58,7 @@ function findGroup(name: string, entries: readonly GroupEntry[]): number {
   if (isNumber(name)) return parseNumericId('group', name)
   const entry = entries.find((candidate) => candidate.name === name)
   if (entry !== undefined) return entry.gid
-  throw new SwarmError(
-    'INVALID_ARGUMENT',
-    `unable to find group ${name}: no matching entries in group file`,
-  )
+  throw invalidArgument(`unable to find group ${name}: no matching entries in group file`)
 }
 
 function memberships(name: string, entries: readonly GroupEntry[]): number[] {
@@ -78,5 +72,5 @@ function isNumber(text: string): boolean {
 function parseNumericId(kind: 'user' | 'group', text: string): number {
   const id = parseId(text)
   if (id !== undefined) return id
-  throw new SwarmError('INVALID_ARGUMENT', `${kind} ${text}: ids must be between 0 and ${ID_MAX}`)
+  throw invalidArgument(`${kind} ${text}: ids must be between 0 and ${ID_MAX}`)
 }

@@ -10,7 +10,7 @@ import { existsSync } from 'node:fs'
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { syncPath, writeFileDurably } from '../../base/durable-file.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument } from '../../base/errors.ts'
 import { VOLUME_NAME } from '../../store/specs/local-volume.ts'
 import {
   findInRoot,
@@ -59,8 +59,7 @@ export async function ensureVolumeDirectory(
     return directory
   }
   if (!VOLUME_NAME.test(name)) {
-    const message = `invalid mount config for type "volume": invalid volume name "${name}"`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw invalidArgument(`invalid mount config for type "volume": invalid volume name "${name}"`)
   }
   const directory = join(context.volumesDirectory, name)
   await mkdir(directory, { recursive: true, mode: 0o755 })
@@ -84,8 +83,7 @@ export function subpathOf({
 export async function openSubpath(directory: string, subpath: string): Promise<Directory> {
   const subdirectory = await openInRoot(directory, subpath)
   if (subdirectory !== undefined) return subdirectory
-  const message = `volume "${basename(directory)}" has no directory "${subpath}"`
-  throw new SwarmError('INVALID_ARGUMENT', message)
+  throw invalidArgument(`volume "${basename(directory)}" has no directory "${subpath}"`)
 }
 
 /** Like {@link openSubpath}, but also opens a regular file if the mount allows that. */

@@ -6,7 +6,7 @@
 import { existsSync, closeSync } from 'node:fs'
 import { mkdir, rmdir, chown, stat, writeFile } from 'node:fs/promises'
 import { join, relative, dirname, resolve } from 'node:path'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { errorText, isSwarmError, invalidArgument, SwarmError } from '../../base/errors.ts'
 import { MOUNT_OPTIONS_BYTES_MAX, type Mounter } from '../../host/mount.ts'
 import { makeNode } from '../../host/system-calls.ts'
 import { OPT_OUT_ADVICE } from '../../store/specs/user-namespace.ts'
@@ -90,8 +90,7 @@ async function userNamespaceEntry(
   const path = staging.nextPath()
   await writeFile(path, '')
   if (pinCommonOwner(joined, path)) return { type: 'user', path }
-  throw new SwarmError(
-    'INVALID_ARGUMENT',
+  throw invalidArgument(
     'a remapped container can share namespaces with only one container, which must be remapped ' +
       'too; add --network container:NAME to --pid or --ipc, or use --userns=host',
   )
@@ -149,7 +148,7 @@ async function assertAccessible(
   if (stats.uid === uid || groups.includes(stats.gid) || (stats.mode & 0o006) !== 0) return
   const reason = 'a remapped container may not open this pseudo-terminal'
   const advice = `run "chown ${uid} ${source}" on the node, or ${OPT_OUT_ADVICE}`
-  throw new SwarmError('INVALID_ARGUMENT', `device ${source}: ${reason}; ${advice}`)
+  throw invalidArgument(`device ${source}: ${reason}; ${advice}`)
 }
 
 /**

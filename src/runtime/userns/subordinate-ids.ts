@@ -1,6 +1,6 @@
 /** Finds the host IDs that remapped containers use. Source: subuid(5), user_namespaces(7). */
 import { join } from 'node:path'
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { parseGroups, parsePasswd } from '../../formats/user-database.ts'
 import { idCount, type IdMapping, type IdRange } from '../shared/id-mapping.ts'
@@ -50,10 +50,7 @@ export async function findIdMapping(setting: string, etc = '/etc'): Promise<IdMa
     if (ranges.length === 0 && isDefault && isFree) return [FALLBACK_RANGE]
     const problem = rangeProblem(ranges, names[0] ?? '')
     if (problem === undefined) return ranges
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
-      `--userns-remap ${setting}: ${join(etc, file)} ${problem}`,
-    )
+    throw invalidArgument(`--userns-remap ${setting}: ${join(etc, file)} ${problem}`)
   }
   return {
     uids: await find('subuid', userNames),

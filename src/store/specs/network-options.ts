@@ -1,5 +1,5 @@
 /** Rules that apply to both swarm networks and node-local networks. */
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument } from '../../base/errors.ts'
 
 /** Option that sets the MTU of containers on the network. */
 export const MTU_OPTION = 'com.docker.network.driver.mtu'
@@ -26,7 +26,7 @@ const MTU_MAX = 65_535
 export function assertNetworkName(name: string): void {
   if (NAME.test(name)) return
   const rule = 'use letters, digits, "_", "." and "-", and begin with a letter or digit'
-  throw new SwarmError('INVALID_ARGUMENT', `network: invalid name "${name}": ${rule}`)
+  throw invalidArgument(`network: invalid name "${name}": ${rule}`)
 }
 
 /** Returns the MTU in a network's options, if there is one. @throws INVALID_ARGUMENT */
@@ -38,6 +38,5 @@ export function parseMtu(
   if (text === undefined) return undefined
   const mtu = Number(text)
   if (Number.isInteger(mtu) && mtu >= MTU_MIN && mtu <= MTU_MAX) return mtu
-  const message = `network ${name}: MTU "${text}" is not between ${MTU_MIN} and ${MTU_MAX}`
-  throw new SwarmError('INVALID_ARGUMENT', message)
+  throw invalidArgument(`network ${name}: MTU "${text}" is not between ${MTU_MIN} and ${MTU_MAX}`)
 }

@@ -2,7 +2,7 @@
  * Which images go with which runtime. An image never selects the runtime `wasm` by itself, because
  * it could then avoid the sandbox that a node uses by default.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { invalidArgument } from '../../base/errors.ts'
 import { isWasmArchitecture } from '../../formats/wasm-platform.ts'
 import { ORDINARY_RUNTIMES, RUNTIME_LABEL } from './run-options.ts'
 import type { TaskSpec } from './spec.ts'
@@ -43,11 +43,10 @@ export function assertRuntimeSuits(
   const runtime = spec.RunOptions?.runtime
   const image = `image ${spec.ContainerSpec.Image.replace(/@.*/, '')}`
   if (isWasm && (runtime === undefined || NATIVE_RUNTIMES.includes(runtime))) {
-    const message = `${image} is a WebAssembly image; run it with ${SELECTORS[subject]}`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw invalidArgument(`${image} is a WebAssembly image; run it with ${SELECTORS[subject]}`)
   }
   if (!isWasm && usesWasm(spec)) {
     const advice = `remove ${SELECTORS[subject]}, or use an image for the platform wasi/wasm`
-    throw new SwarmError('INVALID_ARGUMENT', `${image} is not a WebAssembly image; ${advice}`)
+    throw invalidArgument(`${image} is not a WebAssembly image; ${advice}`)
   }
 }

@@ -2,7 +2,7 @@
  * The table of labelled join tokens. A row holds no secret: managers derive it from the cluster's
  * secrets (`identity/join-token.ts`), which workers cannot read.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { requiredFormat } from '../features.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { fields, identifier, maybe, natural, record, text } from '../transactions/shape.ts'
@@ -40,8 +40,7 @@ export const labelledTokens: TableDefinition<LabelledToken, 'name'> = {
     const kept = allStored().filter(({ id }) => !written.has(id))
     const others = [...written.values()].filter((token) => token !== undefined)
     if (kept.length + others.length <= LABELLED_TOKENS_MAX) return
-    throw new SwarmError(
-      'FAILED_PRECONDITION',
+    throw preconditionError(
       `a swarm can have at most ${LABELLED_TOKENS_MAX} labelled join tokens; ` +
         'remove one with: skein swarm join-token rm NAME',
     )

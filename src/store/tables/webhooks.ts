@@ -2,7 +2,7 @@
  * The table of webhooks that receive alerts. A webhook's URL is sealed like the content of a
  * secret, but no task ever gets its key, so only managers can read it.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { byteArray, fields, identifier, natural, oneOf, text } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { requiredFormat } from '../features.ts'
@@ -60,8 +60,7 @@ export const webhooks: TableDefinition<Webhook, 'name'> = {
     const kept = allStored().filter(({ id }) => !written.has(id))
     const others = [...written.values()].filter((webhook) => webhook !== undefined)
     if (kept.length + others.length <= WEBHOOKS_MAX) return
-    throw new SwarmError(
-      'FAILED_PRECONDITION',
+    throw preconditionError(
       `a swarm can have at most ${WEBHOOKS_MAX} webhooks; remove one with: skein alert rm WEBHOOK`,
     )
   },

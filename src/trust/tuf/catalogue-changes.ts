@@ -3,7 +3,7 @@
  * diverge. A merge keeps every revocation, and for each path the signature or removal with the
  * highest serial number. The copies therefore converge in whatever order they meet.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import type { Catalogue, Entry } from './catalogue.ts'
 
 /** Maximum number of signed paths. The library's time to verify grows with its square. */
@@ -26,8 +26,7 @@ export function withSignature(
   signature: Omit<Entry, 'superseded'>,
 ): Catalogue {
   if (catalogue.revoked.has(signature.digest)) {
-    const message = `digest ${signature.digest} is revoked and cannot be signed again`
-    throw new SwarmError('FAILED_PRECONDITION', message)
+    throw preconditionError(`digest ${signature.digest} is revoked and cannot be signed again`)
   }
   const earlier = digestsOf(catalogue.entries.get(path))
   const entry = superseding({ ...signature, superseded: [] }, earlier)

@@ -1,6 +1,6 @@
 /** Decodes a container's network settings: `--network`, `-p` and the per-network options. */
 import type { z } from 'zod'
-import { SwarmError } from '../../../base/errors.ts'
+import { invalidArgument, SwarmError } from '../../../base/errors.ts'
 import { blockContains, ipBlock, parseIp } from '../../../base/ip-block.ts'
 import { DEVICE_NAME, DEVICE_NAME_RULE } from '../../../store/specs/network-options.ts'
 import {
@@ -63,8 +63,7 @@ function assertNoConflict(mode: string, body: ContainerBody, host: HostConfig): 
   const hasMac = [body, ...endpoints].some(({ MacAddress: mac = '' }) => mac !== '')
   if (!hasMac && (host.Links ?? []).length === 0) return
   const option = hasMac ? 'a MAC address' : 'links'
-  const message = `conflicting options: network mode "${mode}" cannot be used with ${option}`
-  throw new SwarmError('INVALID_ARGUMENT', message)
+  throw invalidArgument(`conflicting options: network mode "${mode}" cannot be used with ${option}`)
 }
 
 /** Adds the container-wide settings, which apply to the network that `NetworkMode` names. */
@@ -102,8 +101,7 @@ function assertLinkLocal(text: string): void {
   const address = parseIp(text)
   if (address && LINK_LOCAL_RANGES.some((range) => blockContains(ipBlock(range), address))) return
   const ranges = LINK_LOCAL_RANGES.join(' or ')
-  const message = `invalid link-local address "${text}": must be in ${ranges}`
-  throw new SwarmError('INVALID_ARGUMENT', message)
+  throw invalidArgument(`invalid link-local address "${text}": must be in ${ranges}`)
 }
 
 /** Accepts the notations of Go's `net.ParseMAC`, and returns the one with colons. */
@@ -113,7 +111,7 @@ function parseMac(text: string): string {
   const isUnicast = bytes.some((byte) => byte !== 0) && (bytes[0] ?? 0) % 2 === 0
   if (isValid && isUnicast) return bytes.toString('hex').replaceAll(/..(?!$)/g, '$&:')
   const rule = 'must be a unicast address such as 02:42:ac:11:00:02'
-  throw new SwarmError('INVALID_ARGUMENT', `invalid MAC address "${text}": ${rule}`)
+  throw invalidArgument(`invalid MAC address "${text}": ${rule}`)
 }
 
 function parseDeviceName(
@@ -127,14 +125,14 @@ function parseDeviceName(
     throw new SwarmError('UNIMPLEMENTED', `${message}; the only one is ${DEVICE_OPTION}`)
   }
   if (device === undefined || DEVICE_NAME.test(device)) return device
-  throw new SwarmError('INVALID_ARGUMENT', `interface name "${device}" ${DEVICE_NAME_RULE}`)
+  throw invalidArgument(`interface name "${device}" ${DEVICE_NAME_RULE}`)
 }
 
 /** @throws INVALID_ARGUMENT */
 export function parseLink(text: string): ContainerLink {
   const [, name, alias] = LINK.exec(text) ?? []
   if (name !== undefined) return { name, alias: alias ?? name }
-  throw new SwarmError('INVALID_ARGUMENT', `invalid link "${text}": must be NAME or NAME:ALIAS`)
+  throw invalidArgument(`invalid link "${text}": must be NAME or NAME:ALIAS`)
 }
 
 /** Parses a container port such as `80/tcp` and its host binding. @throws INVALID_ARGUMENT */
@@ -148,8 +146,7 @@ function hostPort(
   const numbers = [containerPort, Number(first), Number(last ?? first)]
   const isValid = digits !== '' && (first !== '' || hostPortText === '')
   if (!isValid || numbers.some((number) => number > 65_535)) {
-    const message = `invalid port specification: "${hostPortText}:${port}"`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw invalidArgument(`invalid port specification: "${hostPortText}:${port}"`)
   }
   return {
     containerPort,

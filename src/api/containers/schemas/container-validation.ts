@@ -1,5 +1,5 @@
 /** Rejects container options that Skein does not support, each with a reason. */
-import { SwarmError } from '../../../base/errors.ts'
+import { invalidArgument, SwarmError } from '../../../base/errors.ts'
 import { assertValidHealthcheck } from '../../../control/commands/healthcheck.ts'
 import type { ContainerRestartPolicy } from '../../../runtime/standalone-container.ts'
 import { mergePrivileges, parseSecurityOption } from '../../../store/specs/security-options.ts'
@@ -38,12 +38,12 @@ export function assertSupported(body: ContainerBody, host: HostConfig): void {
   for (const [name, allowed] of SUPPORTED_VALUES) {
     const value = host[name]
     if (typeof value === 'string' && !allowed.test(value)) {
-      throw new SwarmError('INVALID_ARGUMENT', `${name}: "${value}" is not supported`)
+      throw invalidArgument(`${name}: "${value}" is not supported`)
     }
   }
   for (const entry of host.ExtraHosts ?? []) {
     if (/^[^:=]+[:=].+$/.test(entry)) continue
-    throw new SwarmError('INVALID_ARGUMENT', `bad format for add-host: ${JSON.stringify(entry)}`)
+    throw invalidArgument(`bad format for add-host: ${JSON.stringify(entry)}`)
   }
   assertValidHealthcheck(body.Healthcheck)
 }
@@ -64,7 +64,7 @@ export function parseCgroupParent({ CgroupParent: parent = '' }: HostConfig): st
   if (isValid) return parent
   const expected = 'use a path such as /jobs/nightly, or a systemd slice such as jobs.slice'
   const message = `CgroupParent: ${JSON.stringify(parent)} is not a valid cgroup: ${expected}`
-  throw new SwarmError('INVALID_ARGUMENT', message)
+  throw invalidArgument(message)
 }
 
 /** @throws INVALID_ARGUMENT with Docker's message */
@@ -74,14 +74,13 @@ export function parseRestartPolicy({
 }: HostConfig): ContainerRestartPolicy {
   const { Name: name = '', MaximumRetryCount: attemptsMax = 0 } = policy ?? {}
   const isKnown = ['', 'no', 'always', 'unless-stopped', 'on-failure'].includes(name)
-  if (!isKnown) throw new SwarmError('INVALID_ARGUMENT', `invalid restart policy '${name}'`)
+  if (!isKnown) throw invalidArgument(`invalid restart policy '${name}'`)
   if (attemptsMax < 0 || (attemptsMax > 0 && name !== 'on-failure')) {
     const rule = 'maximum retry count can only be used with restart policy on-failure'
-    throw new SwarmError('INVALID_ARGUMENT', `invalid restart policy: ${rule}`)
+    throw invalidArgument(`invalid restart policy: ${rule}`)
   }
   if (isAutoRemove === true && name !== '' && name !== 'no') {
-    const message = `can't create 'AutoRemove' container with restart policy`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw invalidArgument(`can't create 'AutoRemove' container with restart policy`)
   }
   return { name: (name || 'no') as ContainerRestartPolicy['name'], attemptsMax }
 }
@@ -93,7 +92,7 @@ export function parseSecurityOptions({
   const parsed = options.map((option) => {
     const privileges = parseSecurityOption(option)
     if (privileges !== undefined) return privileges
-    throw new SwarmError('INVALID_ARGUMENT', `invalid --security-opt: ${JSON.stringify(option)}`)
+    throw invalidArgument(`invalid --security-opt: ${JSON.stringify(option)}`)
   })
   return options.length === 0 ? undefined : mergePrivileges(parsed)
 }

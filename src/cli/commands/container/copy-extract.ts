@@ -6,7 +6,7 @@
 import { randomUUID } from 'node:crypto'
 import { lstatSync, rmSync } from 'node:fs'
 import { rename } from 'node:fs/promises'
-import { SwarmError } from '../../../base/errors.ts'
+import { invalidArgument, type SwarmError } from '../../../base/errors.ts'
 import type { TarEntry } from '../../../formats/tar/tar-header.ts'
 import { TarReader } from '../../../formats/tar/tar-reader.ts'
 import { clientCalls } from '../../../host/files/file-calls.ts'
@@ -180,8 +180,7 @@ function removeAtEnd(path: string): Disposable {
 }
 
 function unexpected(path: string): SwarmError {
-  const message = `tar: "${fromByteString(path)}" is outside the requested path`
-  return new SwarmError('INVALID_ARGUMENT', message)
+  return invalidArgument(`tar: "${fromByteString(path)}" is outside the requested path`)
 }
 
 async function makeNode(...args: Parameters<WriteRules['makeNode']>): Promise<void> {

@@ -4,7 +4,7 @@
  * cannot refer to a file outside its directory.
  */
 import * as z from 'zod'
-import { SwarmError } from '../../../base/errors.ts'
+import { invalidArgument, SwarmError } from '../../../base/errors.ts'
 import { tryParseJson } from '../../../base/json.ts'
 import { bundleHeaderSchema } from '../../../trust/tuf/bundles.ts'
 import { PARTS_MAX, digestSchema, partPath } from '../file/part-format.ts'
@@ -49,8 +49,7 @@ export type ChannelIndex = z.output<typeof indexSchema>
 /** @throws INVALID_ARGUMENT, NEWER_FORMAT */
 export function parseIndex(bytes: Uint8Array, subject = INDEX_NAME): ChannelIndex {
   if (bytes.length > INDEX_BYTES_MAX) {
-    const message = `${subject} is larger than ${INDEX_BYTES_MAX / 1024} KiB`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw invalidArgument(`${subject} is larger than ${INDEX_BYTES_MAX / 1024} KiB`)
   }
   const value = tryParseJson(new TextDecoder().decode(bytes))
   const declared = z.object({ schemaVersion: z.int() }).safeParse(value).data?.schemaVersion ?? 0
@@ -61,7 +60,7 @@ export function parseIndex(bytes: Uint8Array, subject = INDEX_NAME): ChannelInde
   const index = indexSchema.safeParse(value).data
   if (index !== undefined) return index
   const problem = 'is damaged, or was not written by skein bundle publish'
-  throw new SwarmError('INVALID_ARGUMENT', `${subject} ${problem}`)
+  throw invalidArgument(`${subject} ${problem}`)
 }
 
 export function entriesOf({ full, deltas }: Edition): readonly Entry[] {

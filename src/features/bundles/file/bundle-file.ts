@@ -6,7 +6,7 @@
 import { createHash } from 'node:crypto'
 import { buffer } from 'node:stream/consumers'
 import { at } from '../../../base/assert.ts'
-import { SwarmError, isSwarmError } from '../../../base/errors.ts'
+import { isSwarmError, invalidArgument, SwarmError } from '../../../base/errors.ts'
 import { digestFromHex } from '../../../image/oci/digest.ts'
 import { asFileError, damaged } from './file-errors.ts'
 import { HEAD_BYTES_MAX, basePath, bundleId, findParts, partPath } from './part-format.ts'
@@ -123,8 +123,7 @@ async function readAllParts(base: string, named: Part): Promise<readonly Part[]>
   const count = named.label.parts
   if (base === named.path) {
     const advice = `name it ${partPath(base, named.label.part)} and put the other parts next to it`
-    const message = `${base}: this is only part ${named.label.part} of ${count}; ${advice}`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw invalidArgument(`${base}: this is only part ${named.label.part} of ${count}; ${advice}`)
   }
   const paths = await findParts(base).catch((error: unknown) => {
     throw asFileError(base, 'read', error)
@@ -155,7 +154,7 @@ function assertOneBundle(parts: readonly Part[]): void {
     if (part.label.part === index + 1) continue
     const proper = partPath(basePath(part.path), part.label.part)
     const message = `${part.path}: this file is part ${part.label.part}; its name must be ${proper}`
-    throw new SwarmError('INVALID_ARGUMENT', message)
+    throw invalidArgument(message)
   }
 }
 

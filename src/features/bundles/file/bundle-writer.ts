@@ -7,7 +7,7 @@ import { open, rename, rm, stat, type FileHandle } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { at } from '../../../base/assert.ts'
 import { syncPath } from '../../../base/durable-file.ts'
-import { SwarmError, ignoreErrno } from '../../../base/errors.ts'
+import { ignoreErrno, invalidArgument, SwarmError } from '../../../base/errors.ts'
 import { memoryText } from '../../../formats/size-text.ts'
 import { BLOCK_BYTES } from '../../../formats/tar/tar-header.ts'
 import { tarEnd, tarHeader, tarPadding } from '../../../formats/tar/tar-writer.ts'
@@ -60,12 +60,11 @@ export class BundleWriter implements AsyncDisposable {
     { partBytes = Number.MAX_SAFE_INTEGER }: { readonly partBytes?: number | undefined } = {},
   ): Promise<BundleWriter> {
     if (!(partBytes >= PART_BYTES_MIN)) {
-      const message = `${path}: a part must be at least ${memoryText(PART_BYTES_MIN)}`
-      throw new SwarmError('INVALID_ARGUMENT', message)
+      throw invalidArgument(`${path}: a part must be at least ${memoryText(PART_BYTES_MIN)}`)
     }
     const existing = await stat(path).catch(() => undefined)
     if (existing?.isFile() === false) {
-      throw new SwarmError('INVALID_ARGUMENT', `${path}: not a regular file; specify a file name`)
+      throw invalidArgument(`${path}: not a regular file; specify a file name`)
     }
     const writer = new BundleWriter(path, partBytes - (partBytes % BLOCK_BYTES))
     await writer.#withFileErrors(() => writer.#startPart())

@@ -4,7 +4,7 @@
  */
 import { existsSync, realpathSync } from 'node:fs'
 import { relative, resolve, sep } from 'node:path'
-import { SwarmError } from '../../../base/errors.ts'
+import { invalidArgument } from '../../../base/errors.ts'
 import { nameList } from '../../../base/wording.ts'
 import { withBuiltImageNames } from '../../../compose/builds.ts'
 import { fileError } from '../../../compose/errors.ts'
@@ -219,8 +219,7 @@ class SiteLoader {
 
   #readSecret(name: string, path: string): string {
     const bytes = localFiles.readBytes(path)
-    if (bytes.length === 0)
-      throw new SwarmError('INVALID_ARGUMENT', `secret ${name}: ${path} is empty`)
+    if (bytes.length === 0) throw invalidArgument(`secret ${name}: ${path} is empty`)
     this.#notices.push(`Secret ${name} is read from ${path === '-' ? 'standard input' : path}.`)
     return this.#holdSecret(name, bytes)
   }

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { findNode } from '../../../api/lookup.ts'
 import type { RolloutJson, RolloutPlanJson, RolloutRequestJson } from '../api-types.ts'
-import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
+import { errorText, isSwarmError, preconditionError } from '../../../base/errors.ts'
 import { nameList } from '../../../base/wording.ts'
 import type { LeaderQuery } from '../../../cluster/leader-query.ts'
 import { features, requiredFormat, requiredRelease } from '../../../store/features.ts'
@@ -79,7 +79,7 @@ export class ManagerRollouts {
     const unsent = missing.filter((name) => request.Release?.Digests[name] !== undefined)
     if (unsent.length > 0) {
       const message = `the executable for linux-${unsent[0]} has not been uploaded to this manager`
-      throw new SwarmError('FAILED_PRECONDITION', message)
+      throw preconditionError(message)
     }
     await writer.change(() => this.#write(this.#resolve(request).rollout))
     await this.#components.leader.fetch(signal, { recheck: true })
@@ -131,8 +131,7 @@ export class ManagerRollouts {
     const { store, formats } = this.#components.member
     if (features(store).releaseRollouts) return
     const lacking = formats.lacking(requiredFormat('releaseRollouts')).join(', ')
-    throw new SwarmError(
-      'FAILED_PRECONDITION',
+    throw preconditionError(
       `upgrading through the mesh needs Skein ${requiredRelease('releaseRollouts')} or later on ` +
         `every node: ${lacking || 'the last node has only just been upgraded'}; upgrade them ` +
         'with skein machine upgrade, or continue without them: skein swarm upgrade --force',

@@ -1,6 +1,6 @@
 /** Applies an operator's request to the rollout's record. */
 import type { RolloutRequestJson } from '../api-types.ts'
-import { SwarmError } from '../../../base/errors.ts'
+import { preconditionError, invalidArgument, SwarmError } from '../../../base/errors.ts'
 import { ROLLOUT_ID } from '../../../store/tables/release-rollout.ts'
 import type { Rollout } from './node-phase.ts'
 
@@ -39,8 +39,7 @@ export function afterRequest(current: Rollout | undefined, request: RolloutReque
   }
   assertTimes(rollout)
   if (base.turn !== undefined && rollout.trialTimeoutMs < base.trialTimeoutMs) {
-    const message = 'the trial timeout cannot be shortened while a node is on trial'
-    throw new SwarmError('FAILED_PRECONDITION', message)
+    throw preconditionError('the trial timeout cannot be shortened while a node is on trial')
   }
   return rollout
 }
@@ -51,15 +50,13 @@ function continued(current: Rollout | undefined, release: Release | undefined): 
   if (isOpen && (release === undefined || isSameRelease(current, release))) return current
   if (release === undefined) throw noRolloutError()
   if (current?.state === 'running') {
-    throw new SwarmError(
-      'FAILED_PRECONDITION',
+    throw preconditionError(
       `another rollout, of Skein ${current.version}, is running; wait for it to end, or cancel ` +
         'it: skein swarm upgrade --cancel',
     )
   }
   if (current?.turn !== undefined) {
-    throw new SwarmError(
-      'FAILED_PRECONDITION',
+    throw preconditionError(
       `a node is still trying Skein ${current.version}; wait for it: skein swarm upgrade --watch`,
     )
   }
@@ -82,11 +79,10 @@ export function noRolloutError(): SwarmError {
 }
 
 function assertTimes({ trialTimeoutMs, monitorMs }: Rollout): void {
-  if (monitorMs < 0) throw new SwarmError('INVALID_ARGUMENT', '--monitor must not be negative')
+  if (monitorMs < 0) throw invalidArgument('--monitor must not be negative')
   const leastMs = monitorMs + START_MS_MIN
   if (trialTimeoutMs >= leastMs && trialTimeoutMs <= TRIAL_TIMEOUT_MS_MAX) return
-  throw new SwarmError(
-    'INVALID_ARGUMENT',
+  throw invalidArgument(
     `--trial-timeout must be at most 1h, and at least ${leastMs / 1000}s: ` +
       `${START_MS_MIN / 1000}s for the daemon to start, plus --monitor`,
   )

@@ -1,5 +1,5 @@
 /** The changes that users can make to the SPIFFE authority. */
-import { SwarmError } from '../../../base/errors.ts'
+import { preconditionError } from '../../../base/errors.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import { byName, nameList } from '../../../base/wording.ts'
 import { spiffeId } from '../../../store/specs/spiffe-id.ts'
@@ -39,8 +39,7 @@ export function updateIdentitySettings(
   if (spec.trustDomain === current.trustDomain) return [writeAuthority(store, { spec })]
   const names = servicesWithIdentities(store).map(({ name }) => name)
   if (names.length === 0) return [writeAuthority(store, { spec, roots: [], signerId: '' })]
-  throw new SwarmError(
-    'FAILED_PRECONDITION',
+  throw preconditionError(
     'the trust domain cannot change while services use it, because their peers would reject the ' +
       `new IDs. First remove the label skein.identity from: ${nameList(names)}`,
   )
@@ -51,8 +50,7 @@ export function planRotation(store: StoreView): readonly Action[] {
   if (readAuthority(store)?.roots.some(({ retiring }) => retiring) !== true) {
     return retireRoots(store, { urgency: 'planned', areKeysExposed: false })
   }
-  throw new SwarmError(
-    'FAILED_PRECONDITION',
+  throw preconditionError(
     'a rotation is already in progress. To see what it is waiting for, run `skein identity show`. ' +
       'To replace all roots now, use --force',
   )

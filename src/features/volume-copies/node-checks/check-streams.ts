@@ -2,7 +2,7 @@
  * Carries a check over the mesh. It uses a stream, because fetching an image has no time limit and
  * must end when the manager gives up. The request is the header, and the answer is JSON.
  */
-import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
+import { errorText, isSwarmError, invalidArgument, SwarmError } from '../../../base/errors.ts'
 import type { Duplex } from '../../../mesh/interfaces.ts'
 import type { SwarmMember } from '../../../cluster/member.ts'
 import { hostnameOf } from '../../../control/volumes/move-text.ts'
@@ -78,8 +78,7 @@ async function readAnswer(stream: Duplex, signal: AbortSignal): Promise<unknown>
     let bytes = Buffer.alloc(0)
     for await (const chunk of stream.source) {
       bytes = Buffer.concat([bytes, chunk])
-      if (bytes.length > ANSWER_BYTES_MAX)
-        throw new SwarmError('INVALID_ARGUMENT', 'the answer is too long')
+      if (bytes.length > ANSWER_BYTES_MAX) throw invalidArgument('the answer is too long')
     }
     return JSON.parse(bytes.toString('utf8'))
   } finally {

@@ -15,7 +15,7 @@
  */
 import { rm } from 'node:fs/promises'
 import { BoundedMap } from '../../../base/bounded-map.ts'
-import { SwarmError, isSwarmError } from '../../../base/errors.ts'
+import { isSwarmError, invalidArgument } from '../../../base/errors.ts'
 import type { LayerTransfer } from '../../fetch-progress.ts'
 import { digestHex, digestFromHex, sha256, type Digest } from '../../oci/digest.ts'
 import { MAX_CONCURRENT_DIALS, linkedPeers, locateHolders } from '../../peers/holder-search.ts'
@@ -347,8 +347,7 @@ export class LayerExchange {
           permit?.onProgress()
           pieces.push(piece)
           length += piece.length
-          if (length > INDEX_BYTES_MAX)
-            throw new SwarmError('INVALID_ARGUMENT', 'index is too large')
+          if (length > INDEX_BYTES_MAX) throw invalidArgument('index is too large')
         }
         const encoded = await decompressAll(Buffer.concat(pieces))
         if (sha256(encoded) === indexDigest && decodeIndex(encoded).sizes.length > 0) return encoded
