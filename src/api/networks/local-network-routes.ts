@@ -10,8 +10,9 @@ import type { ApiComponents } from '../components.ts'
 import type { Prunable } from '../../http/prune-filters.ts'
 import { empty, type Reply } from '../../http/reply.ts'
 import { jsonBody, type ApiRequest } from '../../http/request.ts'
-import { decodeConnection } from './network-schema.ts'
+import { connectionBody } from './network-schema.ts'
 import { parseEndpointRequest } from '../containers/schemas/container-network.ts'
+import { decode } from '../../http/decode.ts'
 
 const TESTCONTAINERS_LABEL = 'org.testcontainers'
 
@@ -93,9 +94,8 @@ export async function changeConnection(
   request: ApiRequest,
   { networkId, isDisconnect }: { readonly networkId: string; readonly isDisconnect: boolean },
 ): Promise<Reply> {
-  const { Container: reference, EndpointConfig: settings = {} } = decodeConnection(
-    await jsonBody(request),
-  )
+  const body = decode(connectionBody, await jsonBody(request))
+  const { Container: reference, EndpointConfig: settings = {} } = body
   const { id, name, local } = components.containers.find(reference)
   const { lifecycle } = components
   if (local === undefined) {

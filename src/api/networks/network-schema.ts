@@ -65,8 +65,3 @@ export const connectionBody = z
   .looseObject({ Container: text, EndpointConfig: endpointSettings, Force: flag })
   .exactPartial()
   .extend({ Container: text })
-
-/** Decodes the container reference and its endpoint settings. @throws INVALID_ARGUMENT */
-export function decodeConnection(value: unknown): z.output<typeof connectionBody> {
-  return decode(connectionBody, value)
-}

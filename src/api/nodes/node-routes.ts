@@ -15,7 +15,8 @@ import type { ApiComponents } from '../components.ts'
 import { empty, json, type Reply, type JsonReply } from '../../http/reply.ts'
 import { flag, jsonBody, parameter, versionParameter, type ApiRequest } from '../../http/request.ts'
 import { route, skeinRoute, type Route, type ReplyTo } from '../../http/router.ts'
-import { decodeNodeSpec, decodeReach } from '../swarm/swarm-schema.ts'
+import { nodeSpec, reachRequest } from '../swarm/swarm-schema.ts'
+import { decode } from '../../http/decode.ts'
 
 type Components = Pick<ApiComponents, 'swarm' | 'context' | 'clock'>
 
@@ -86,7 +87,7 @@ async function update(components: Components, request: ApiRequest): Promise<Repl
   const { store, change } = requireWriter(components, request)
   const node = findNode(store, parameter(request, 'id'))
   const version = versionParameter(request, 'node')
-  const spec = decodeNodeSpec(await jsonBody(request))
+  const spec = decode(nodeSpec, await jsonBody(request))
   await change(() => {
     const actions = updateNode(store, { id: node.id, version, spec })
     if (node.spec.Role === 'manager' && spec.Role === 'worker')
@@ -137,7 +138,7 @@ async function reach(
   if (context === undefined)
     throw new SwarmError('NOT_SWARM_MEMBER', 'this node is not part of a swarm')
   const { id } = findNode(context.store, parameter(request, 'id'))
-  const { Address: address } = decodeReach(await jsonBody(request))
+  const { Address: address } = decode(reachRequest, await jsonBody(request))
   return json({ Answers: await components.swarm.reach(id, address) })
 }
 

@@ -14,15 +14,16 @@ import { empty, json, errorJson, type Reply } from '../../http/reply.ts'
 import { flag, jsonBody, versionParameter, type ApiRequest } from '../../http/request.ts'
 import { route, skeinRoute, type Route, type ReplyTo } from '../../http/router.ts'
 import {
-  decodeClusterSpec,
-  decodeInit,
-  decodeJoin,
-  decodeJoinTokenRequest,
-  decodeUnlock,
+  clusterSpec,
+  initBody,
+  joinBody,
+  joinTokenRequest,
+  unlockBody,
   type InitBody,
 } from './swarm-schema.ts'
 import { tokenRoutes } from './token-routes.ts'
 import type { ClusterSpec } from '../../store/specs/cluster-spec.ts'
+import { decode } from '../../http/decode.ts'
 
 /**
  * The docker CLI sends this if the user gives no listen address. The CLI cannot omit the field, so
@@ -50,7 +51,7 @@ export function swarmRoutes(components: ManagerComponents): readonly Route[] {
       return json({ UnlockKey: await components.swarm.management.unlockKey() })
     }),
     route('POST', '/swarm/unlock', 'change', async (request) => {
-      const { UnlockKey: text } = decodeUnlock(await jsonBody(request))
+      const { UnlockKey: text } = decode(unlockBody, await jsonBody(request))
       try {
         await components.swarm.unlock(text)
       } catch (error) {
@@ -81,7 +82,7 @@ const SKEIN_SETTINGS = [
 ] as const
 
 async function init(components: ManagerComponents, request: ApiRequest): Promise<Reply> {
-  const body = decodeInit(await jsonBody(request))
+  const body = decode(initBody, await jsonBody(request))
   assertDataPath(body)
   assertBuiltInCa(body.Spec ?? {}, {})
   const setting = SKEIN_SETTINGS.find(({ name }) => body.Spec?.[name] !== undefined)
@@ -140,7 +141,7 @@ function initRequest(body: InitBody): InitRequest {
 }
 
 async function join(components: ManagerComponents, request: ApiRequest): Promise<Reply> {
-  const body = decodeJoin(await jsonBody(request))
+  const body = decode(joinBody, await jsonBody(request))
   assertDataPath(body)
   await components.swarm.join({
     listenAddress: listenAddress(body.ListenAddr),
@@ -173,7 +174,7 @@ async function leave(components: ManagerComponents, request: ApiRequest): Promis
 async function update(components: ManagerComponents, request: ApiRequest): Promise<Reply> {
   const { store } = requireManager(components)
   const version = versionParameter(request, 'swarm')
-  const requested = withDefaults(decodeClusterSpec(await jsonBody(request)))
+  const requested = withDefaults(decode(clusterSpec, await jsonBody(request)))
   const cluster = store.cluster()
   if (cluster === undefined)
     throw new SwarmError('NO_LEADER', 'cluster: this manager is still catching up; try again')
@@ -251,7 +252,7 @@ async function createOneTimeToken(
   request: ApiRequest,
 ): Promise<ReplyTo<'POST /skein/swarm/join-tokens'>> {
   requireManager(components)
-  const { Role: role } = decodeJoinTokenRequest(await jsonBody(request))
+  const { Role: role } = decode(joinTokenRequest, await jsonBody(request))
   return json(
     { Token: await components.swarm.management.createOneTimeToken(role, request.requester) },
     201,

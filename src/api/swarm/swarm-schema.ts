@@ -3,9 +3,6 @@
  * `/skein/swarm/join-tokens`. Source: Docker Engine API 1.50.
  */
 import * as z from 'zod'
-import type { ClusterSpec } from '../../store/specs/cluster-spec.ts'
-import type { NodeSpec } from '../../store/specs/spec.ts'
-import { decode } from '../../http/decode.ts'
 import {
   anyCase,
   driver,
@@ -79,6 +76,8 @@ export const initBody = z.looseObject({
   Spec: clusterSpec.exactOptional(),
 })
 
+export type InitBody = z.output<typeof initBody>
+
 /** `POST /swarm/join`. */
 export const joinBody = z.looseObject({
   ListenAddr: text.default(''),
@@ -92,13 +91,13 @@ export const joinBody = z.looseObject({
 const role = anyCase(['manager', 'worker'], 'must be "worker" or "manager"')
 
 /** `POST /swarm/unlock`. */
-const unlockBody = z.looseObject({ UnlockKey: z.string() })
+export const unlockBody = z.looseObject({ UnlockKey: z.string() })
 
 /** `POST /skein/swarm/join-tokens`. */
-const joinTokenRequest = z.looseObject({ Role: role })
+export const joinTokenRequest = z.looseObject({ Role: role })
 
 /** `POST /skein/nodes/{id}/reach`. */
-const reachRequest = z.looseObject({ Address: z.string() })
+export const reachRequest = z.looseObject({ Address: z.string() })
 
 /** `POST /nodes/{id}/update`. */
 export const nodeSpec = z.looseObject({
@@ -108,66 +107,7 @@ export const nodeSpec = z.looseObject({
   Availability: anyCase(['active', 'pause', 'drain'], 'must be "active", "pause" or "drain"'),
 })
 
-/** `POST /swarm/init`. */
-export interface InitBody {
-  readonly ListenAddr: string
-  readonly AdvertiseAddr: string
-  readonly ForceNewCluster: boolean
-  readonly Availability: '' | 'active' | 'pause' | 'drain'
-  readonly AutoLockManagers: boolean
-  readonly DataPathAddr: string
-  readonly DataPathPort: number
-  readonly DefaultAddrPool: readonly string[]
-  readonly SubnetSize: number
-  readonly Spec?: Partial<ClusterSpec>
-}
-
-/** `POST /swarm/join`. */
-interface JoinBody {
-  readonly ListenAddr: string
-  readonly AdvertiseAddr: string
-  readonly DataPathAddr: string
-  readonly RemoteAddrs: readonly string[]
-  readonly JoinToken: string
-  readonly Availability: '' | 'active' | 'pause' | 'drain'
-}
-
-/** @throws INVALID_ARGUMENT */
-export function decodeInit(body: unknown): InitBody {
-  return decode(initBody, body)
-}
-
-/** @throws INVALID_ARGUMENT */
-export function decodeJoin(body: unknown): JoinBody {
-  return decode(joinBody, body)
-}
-
 /** The role of the node that will join with the token. */
 export interface JoinTokenRequest {
   readonly Role: 'manager' | 'worker'
-}
-
-/** @throws INVALID_ARGUMENT */
-export function decodeJoinTokenRequest(body: unknown): JoinTokenRequest {
-  return decode(joinTokenRequest, body)
-}
-
-/** `POST /skein/nodes/{id}/reach`. @throws INVALID_ARGUMENT */
-export function decodeReach(body: unknown): { readonly Address: string } {
-  return decode(reachRequest, body)
-}
-
-/** `POST /swarm/unlock`. @throws INVALID_ARGUMENT */
-export function decodeUnlock(body: unknown): { readonly UnlockKey: string } {
-  return decode(unlockBody, body)
-}
-
-/** @throws INVALID_ARGUMENT */
-export function decodeClusterSpec(body: unknown): Partial<ClusterSpec> {
-  return decode(clusterSpec, body)
-}
-
-/** @throws INVALID_ARGUMENT */
-export function decodeNodeSpec(body: unknown): NodeSpec {
-  return decode(nodeSpec, body)
 }
