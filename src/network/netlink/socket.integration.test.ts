@@ -103,22 +103,6 @@ kernelTest('requests on one socket stay in order and get their own replies', asy
   )
 })
 
-kernelTest(
-  'a cancelled request fails with ABORTED, and the next one succeeds',
-  async (t, sandbox) => {
-    await using socket = await openSocketIn(sandbox)
-    const before = AbortSignal.abort()
-    t.like(await t.throwsAsync(() => socket.request(getLink('lo'), { signal: before })), {
-      code: 'ABORTED',
-    })
-    const controller = new AbortController()
-    const cancelled = socket.dump(dumpLinks(), { signal: controller.signal })
-    controller.abort()
-    t.like(await t.throwsAsync(() => cancelled), { code: 'ABORTED' })
-    t.is((await requireLink(socket, 'lo')).index, 1)
-  },
-)
-
 /**
  * Wraps the addon so that, while `isUnresponsive.now` is set, it waits for a reply that never
  * comes.

@@ -21,11 +21,9 @@
  *     const links = (await socket.dump(dumpLinks())).map(decodeLink)
  *     const failures = await socket.batch(peers.map(setForwardingEntry))
  *
- * After `ENOBUFS` or `TIMED_OUT` the outcome is unknown, so dump the state and compare. A request
- * that is aborted after it was sent is still executed.
+ * After `ENOBUFS` or `TIMED_OUT` the outcome is unknown, so dump the state and compare.
  */
 import { at } from '../../base/assert.ts'
-import { cancellationError } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { MessageWriter, type NetlinkRequest } from './message-writer.ts'
@@ -79,10 +77,6 @@ export interface SocketOptions {
   readonly netns?: string | undefined
   /** Defaults to {@link EXCHANGE_TIMEOUT_MS}. */
   readonly timeoutMs?: number
-}
-
-export interface CallOptions {
-  readonly signal?: AbortSignal
 }
 
 /** A message in a batch that the kernel rejected. */
@@ -150,8 +144,8 @@ export class NetlinkSocket implements AsyncDisposable {
   /**
    * Sends one message and returns the replies, without the acknowledgement. @throws NetlinkError
    */
-  request(request: NetlinkRequest, options: CallOptions = {}): Promise<readonly NetlinkMessage[]> {
-    return this.#enqueue(options, async () => {
+  request(request: NetlinkRequest): Promise<readonly NetlinkMessage[]> {
+    return this.#enqueue(async () => {
       const exchange = this.#writeSingle(request, NLM_F_ACK)
       const replies = await this.#exchange(exchange)
       throwIfRejected(replies, exchange)
@@ -160,12 +154,9 @@ export class NetlinkSocket implements AsyncDisposable {
   }
 
   /** Reads a table. @throws NetlinkError EINTR if the table keeps changing */
-  async dump(
-    request: NetlinkRequest,
-    options: CallOptions = {},
-  ): Promise<readonly NetlinkMessage[]> {
+  async dump(request: NetlinkRequest): Promise<readonly NetlinkMessage[]> {
     for (let attempt = 0; attempt < DUMP_ATTEMPTS_MAX; attempt += 1) {
-      const replies = await this.#enqueue(options, async () => {
+      const replies = await this.#enqueue(async () => {
         const exchange = this.#writeSingle(request, NLM_F_DUMP)
         const read = await this.#exchange(exchange)
         throwIfRejected(read, exchange)
@@ -185,14 +176,11 @@ export class NetlinkSocket implements AsyncDisposable {
    * Other calls may run between chunks.
    * @throws NetlinkError, such as ENOBUFS, if the outcome is unknown
    */
-  async batch(
-    requests: readonly NetlinkRequest[],
-    options: CallOptions = {},
-  ): Promise<readonly BatchFailure[]> {
+  async batch(requests: readonly NetlinkRequest[]): Promise<readonly BatchFailure[]> {
     const failures: BatchFailure[] = []
     for (let start = 0; start < requests.length; start += CHUNK_MESSAGES) {
       const chunk = requests.slice(start, start + CHUNK_MESSAGES)
-      const rejected = await this.#enqueue(options, () => this.#sendChunk(chunk))
+      const rejected = await this.#enqueue(() => this.#sendChunk(chunk))
       for (const { index, error } of rejected) failures.push({ index: start + index, error })
     }
     return failures
@@ -202,13 +190,9 @@ export class NetlinkSocket implements AsyncDisposable {
    * Sends nfnetlink messages for one subsystem as a transaction. If any fails, none takes effect.
    * @throws NetlinkError for the first rejected message
    */
-  transaction(
-    subsystem: number,
-    requests: readonly NetlinkRequest[],
-    options: CallOptions = {},
-  ): Promise<void> {
+  transaction(subsystem: number, requests: readonly NetlinkRequest[]): Promise<void> {
     if (requests.length === 0) return Promise.resolve()
-    return this.#enqueue(options, async () => {
+    return this.#enqueue(async () => {
       const head = this.#reserveSequences(requests.length + 2)
       const last = head + requests.length
       this.#writer.clear()
@@ -304,17 +288,15 @@ export class NetlinkSocket implements AsyncDisposable {
   }
 
   /** Runs `task` after all earlier tasks have finished. */
-  #enqueue<T>(options: CallOptions, task: () => Promise<T>): Promise<T> {
+  #enqueue<T>(task: () => Promise<T>): Promise<T> {
     if (this.#queue.size >= QUEUED_EXCHANGES_MAX) {
       const message = `netlink socket: ${QUEUED_EXCHANGES_MAX} exchanges are already queued`
       return Promise.reject(new SwarmError('RESOURCE_EXHAUSTED', message))
     }
-    const result = this.#queue.run(() => {
+    return this.#queue.run(() => {
       if (this.#isClosed) throw new SwarmError('SHUTTING_DOWN', 'netlink socket is closed')
-      if (options.signal?.aborted === true) throw cancellationError('netlink', options.signal)
       return task()
     })
-    return options.signal === undefined ? result : abortable(result, options.signal)
   }
 }
 
@@ -349,13 +331,4 @@ function toNetlinkError(operation: string, outcome: Outcome): NetlinkError {
 function throwIfRejected(replies: Replies, exchange: Exchange): void {
   const outcome = replies.rejected.get(exchange.last)
   if (outcome !== undefined) throw toNetlinkError(exchange.operation, outcome)
-}
-
-/** Settles like `result`, but rejects with ABORTED as soon as the signal aborts. */
-function abortable<T>(result: Promise<T>, signal: AbortSignal): Promise<T> {
-  return new Promise((resolve, reject) => {
-    const onAbort = (): void => reject(cancellationError('netlink', signal))
-    signal.addEventListener('abort', onAbort, { once: true })
-    result.then(resolve, reject).finally(() => signal.removeEventListener('abort', onAbort))
-  })
 }

@@ -6,7 +6,7 @@
 import { Attributes, required } from '../attributes.ts'
 import type { MessageWriter, NetlinkRequest } from '../message-writer.ts'
 import { headerView, type NetlinkMessage } from '../message.ts'
-import type { CallOptions, NetlinkSocket } from '../socket.ts'
+import type { NetlinkSocket } from '../socket.ts'
 import { NetlinkError } from '../netlink-error.ts'
 
 const GENL_ID_CTRL = 16
@@ -73,13 +73,9 @@ export function decodeFamily(message: NetlinkMessage): GenericFamily {
 }
 
 /** Resolves a family by name. @throws NetlinkError ENOENT if the kernel has no such family */
-export async function resolveFamily(
-  socket: NetlinkSocket,
-  name: string,
-  options: CallOptions = {},
-): Promise<GenericFamily> {
+export async function resolveFamily(socket: NetlinkSocket, name: string): Promise<GenericFamily> {
   const request = getFamily(name)
-  const [reply] = await socket.request(request, options)
+  const [reply] = await socket.request(request)
   if (reply === undefined) throw new NetlinkError('ENOENT', request.operation)
   return decodeFamily(reply)
 }
