@@ -27,7 +27,7 @@ import {
 import { NetlinkError, errnoName } from './netlink-error.ts'
 import { addElements, decodeElements } from './netfilter/nft-element.ts'
 import { addressField, concatFields, portField } from './netfilter/nft-field.ts'
-import { decodeAddress, decodeRoute, newRoute, setAddress } from './rtnetlink/route.ts'
+import { decodeAddress, decodeRoute, setRoute, setAddress } from './rtnetlink/route.ts'
 import { decodeRule, newRule } from './rtnetlink/rule.ts'
 import { decodeOpenSocket, dumpOpenSockets } from './sock-diag.ts'
 import {
@@ -300,13 +300,13 @@ test("address, route, rule, neighbour and forwarding requests match iproute2's",
     table: 254,
     protocol: 77,
   })
-  t.deepEqual(decodeRoute(roundTrip(newRoute(onlink))), onlink)
+  t.deepEqual(decodeRoute(roundTrip(setRoute(onlink))), onlink)
   t.deepEqual(decodeRoute(first(recordedMessages('route-reply'))), onlink)
   const local = decodeRoute(first(recordedMessages('local')))
   t.like(local, { destination: '10.96.0.0/16', type: 'local', source: '10.32.1.1', table: 255 })
-  t.deepEqual(decodeRoute(roundTrip(newRoute(local))), local)
+  t.deepEqual(decodeRoute(roundTrip(setRoute(local))), local)
   t.deepEqual(first(recordedMessages('local')).payload.getUint8(6), 254, 'scope host')
-  t.deepEqual(roundTrip(newRoute(local)).payload.getUint8(6), 254, 'scope host')
+  t.deepEqual(roundTrip(setRoute(local)).payload.getUint8(6), 254, 'scope host')
 
   const rule = decodeRule(first(recordedMessages('rule')))
   if (rule === undefined) throw new Error('expected a rule that selects a table')

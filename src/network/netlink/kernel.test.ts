@@ -25,7 +25,6 @@ import {
   deleteRoute,
   dumpAddresses,
   dumpRoutes,
-  newRoute,
   setAddress,
   setRoute,
 } from './rtnetlink/route.ts'
@@ -103,7 +102,7 @@ kernelTest(
     await inside.request(setLink('lo', { up: true }))
     await inside.request(setLink('eth0', { up: true }))
     await inside.request(setAddress({ link: eth0.index, prefix: '10.32.1.9/24' }))
-    await inside.request(newRoute({ destination: '0.0.0.0/0', gateway: '10.32.1.1' }))
+    await inside.request(setRoute({ destination: '0.0.0.0/0', gateway: '10.32.1.1' }))
     t.regex(sandbox.run('ip route', inner), /default via 10\.32\.1\.1 dev eth0/)
     const outer = await requireLink(socket, 'out0')
     await socket.request(setAddress({ link: outer.index, prefix: '10.32.1.1/24' }))
@@ -124,13 +123,13 @@ kernelTest(
     t.notRegex(sandbox.run('ip -6 addr show dev a0'), /fe80/)
     await socket.request(setLink('a0', { up: false }))
     const { index } = await requireLink(socket, 'a0')
-    await socket.request(setLink(index, { newName: 'b0' }))
-    t.is((await requireLink(socket, 'b0')).index, index)
+    await socket.request(setLink(index, { mtu: 1400 }))
+    t.is((await requireLink(socket, 'a0')).mtu, 1400)
     const duplicateError = await t.throwsAsync(() =>
-      socket.request(newLink({ name: 'b0' }, { kind: 'bridge' })),
+      socket.request(newLink({ name: 'a0' }, { kind: 'bridge' })),
     )
     t.true(isNetlinkError(duplicateError, 'EEXIST'))
-    await socket.request(deleteLink('b0'))
+    await socket.request(deleteLink('a0'))
     const missingError = await t.throwsAsync(() => socket.request(deleteLink(index)))
     t.true(isNetlinkError(missingError, 'ENODEV'))
     t.like(missingError, { code: 'NOT_FOUND', operation: `delete device ${index}` })
@@ -204,7 +203,7 @@ kernelTest(
       source: '10.32.1.1',
       protocol: 77,
     } as const
-    await socket.request(newRoute(range))
+    await socket.request(setRoute(range))
     const remote = {
       destination: '0.0.0.0/0',
       gateway: '10.32.2.0',
@@ -212,9 +211,9 @@ kernelTest(
       onlink: true,
       table: 1002,
     }
-    await socket.request(newRoute(remote))
+    await socket.request(setRoute(remote))
     await socket.request(
-      newRoute({ destination: 'fd00:32:2::/64', gateway: 'fd00:32:1::2', metric: 50 }),
+      setRoute({ destination: 'fd00:32:2::/64', gateway: 'fd00:32:1::2', metric: 50 }),
     )
 
     const main = sandbox.run('ip route show table all')
@@ -250,11 +249,11 @@ kernelTest(
 kernelTest("an error includes the kernel's explanation", async (t, sandbox) => {
   await using socket = await openSocketIn(sandbox)
   const error = await t.throwsAsync(() =>
-    socket.request(newRoute({ destination: '10.1.0.0/16', gateway: '10.99.0.1' })),
+    socket.request(setRoute({ destination: '10.1.0.0/16', gateway: '10.99.0.1' })),
   )
   t.like(error, { errno: 'ENETUNREACH', code: 'FAILED_PRECONDITION' })
   t.regex((error as NetlinkError).detail ?? '', /gateway/)
-  t.true(error.message.startsWith('add route 10.1.0.0/16: ENETUNREACH'))
+  t.true(error.message.startsWith('set route 10.1.0.0/16: ENETUNREACH'))
 })
 
 kernelTest(

@@ -95,10 +95,6 @@ export class MessageWriter {
     const start = this.#attribute(type, 4)
     this.#view.setUint32(start, value)
   }
-  u64be(type: number, value: bigint): void {
-    const start = this.#attribute(type, 8)
-    this.#view.setBigUint64(start, value)
-  }
   u32Pair(type: number, first: number, second: number): void {
     const start = this.#attribute(type, 8)
     this.#view.setUint32(start, first, IS_LITTLE)
@@ -113,10 +109,6 @@ export class MessageWriter {
     const encoded = TEXT_ENCODER.encode(value)
     const start = this.#attribute(type, encoded.length + 1)
     this.#bytes.set(encoded, start)
-  }
-  /** Writes an attribute that has no value. */
-  flag(type: number): void {
-    this.#attribute(type, 0)
   }
   /** Writes a nested attribute. `write` adds the children, optionally after a header. */
   nested(type: number, write: () => void): void {

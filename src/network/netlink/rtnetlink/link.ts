@@ -108,8 +108,6 @@ export interface LinkChanges {
   readonly macAddress?: string
   /** Index of the bridge to attach to, or 0 to detach. */
   readonly master?: number
-  /** Older kernels only allow renaming while the device is down. */
-  readonly newName?: string
   /** Moves the device to another namespace. */
   readonly netnsFd?: number
   /** Whether the kernel adds a link-local IPv6 address when the device comes up. */
@@ -146,7 +144,6 @@ export function newLink(options: LinkOptions, kind: LinkKind): NetlinkRequest {
 
 /** Changes a device. Fails with ENODEV if it does not exist. */
 export function setLink(link: LinkRef, changes: LinkChanges): NetlinkRequest {
-  if (changes.newName !== undefined) checkName(changes.newName)
   return {
     operation: `change device ${formatLinkRef(link)}`,
     type: RTM.newLink,
@@ -154,7 +151,6 @@ export function setLink(link: LinkRef, changes: LinkChanges): NetlinkRequest {
     body: (writer) => {
       linkHeader(writer, link, { up: changes.up })
       if (typeof link === 'string') writer.text(IFLA.name, link)
-      else if (changes.newName !== undefined) writer.text(IFLA.name, changes.newName)
       writeCommon(writer, changes)
       if (changes.linkLocalAddress !== undefined) {
         writeAddressGeneration(writer, changes.linkLocalAddress)

@@ -12,7 +12,7 @@ import type { Prefix } from './address.ts'
 import { Attributes, required } from '../attributes.ts'
 import { hostOrder } from '../byte-order.ts'
 import type { MessageWriter, NetlinkRequest } from '../message-writer.ts'
-import { NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE, headerView } from '../message.ts'
+import { NLM_F_CREATE, NLM_F_DUMP, NLM_F_REPLACE, headerView } from '../message.ts'
 import type { NetlinkMessage } from '../message.ts'
 import { malformed } from '../netlink-error.ts'
 import {
@@ -98,11 +98,6 @@ export function decodeAddress(message: NetlinkMessage): LinkAddress {
   const bytes = attributes.bytes(IFA.local) ?? attributes.bytes(IFA.address)
   const text = addressText(header.getUint8(0), required(bytes, 'address'))
   return { link: hostOrder.u32(header, 4), prefix: `${text}/${header.getUint8(1)}` }
-}
-
-/** Adds a route. Fails with EEXIST if another route has the same destination, metric and table. */
-export function newRoute(route: Route): NetlinkRequest {
-  return routeRequest(route, 'add', RTM.newRoute, NLM_F_CREATE | NLM_F_EXCL)
 }
 
 /** Adds a route, or replaces the one with this destination, metric and table. */
