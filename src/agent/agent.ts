@@ -66,7 +66,6 @@ interface AgentComponents extends BaseComponents, PlannerComponents {
 
 interface AgentOptions extends PlannerOptions {
   readonly dataDirectory: string
-  readonly startConcurrency?: number
 }
 
 /** How long a leaving node waits for its tasks' final statuses to be reported. */
@@ -108,7 +107,7 @@ export class Agent {
     this.#components = components
     this.#options = options
     this.#directories = new TaskDirectories(dataDirectory)
-    this.#slots = new Semaphore(options.startConcurrency ?? START_CONCURRENCY_DEFAULT)
+    this.#slots = new Semaphore(START_CONCURRENCY_DEFAULT)
     const hasBacklog = (): boolean => this.#slots.hasQueue
     this.#reporter = new StatusReporter({ ...components, hasBacklog }, { nodeId })
     this.#planner = new TaskPlanner(components, options)
@@ -135,7 +134,7 @@ export class Agent {
   }
 
   #buildRunnerComponents(runners: () => readonly TaskRunner[]): RunnerComponents {
-    const [components, options] = [this.#components, this.#options]
+    const components = this.#components
     const { runtimes, clock, log, openPorts, store, balancers, volumes } = components
     return {
       gate: this.#gate,
@@ -149,7 +148,7 @@ export class Agent {
       volumeLocks: new VolumeLocks(store),
       directories: this.#directories,
       slots: this.#slots,
-      startSlots: new Semaphore(options.startConcurrency ?? START_CONCURRENCY_DEFAULT),
+      startSlots: new Semaphore(START_CONCURRENCY_DEFAULT),
       checkSlots: new Semaphore(CONCURRENT_CHECKS_MAX),
       openPorts,
       checkHostPorts: components.checkHostPorts,

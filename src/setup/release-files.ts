@@ -10,7 +10,7 @@ import { isVersion } from '../formats/semver.ts'
 import { CARRIES_FIELD } from '../host/carried/manifest.ts'
 import { PlainFile } from '../image/chunks/plain-file.ts'
 import type { Digest } from '../image/oci/digest.ts'
-import type { Architecture, Release } from '../trust/tuf/releases.ts'
+import type { Architecture } from '../trust/tuf/releases.ts'
 import type { ChunkSource } from '../image/chunks/local-chunks.ts'
 
 export interface RolloutRelease {
@@ -90,11 +90,6 @@ export async function readRelease(path: string): Promise<ReleaseFiles> {
     files.set(executable.architecture, { ...executable, digest, sizeBytes, source })
   }
   return { version, files: [...files.values()] }
-}
-
-export function releaseOf({ version, files }: ReleaseFiles): Release {
-  const digests = files.map(({ architecture, digest }) => [architecture, digest] as const)
-  return { version, digests: Object.fromEntries(digests) }
 }
 
 /** @throws INVALID_ARGUMENT unless the file is a one-file executable of Skein */

@@ -24,7 +24,7 @@ import { assertReleaseAccepted } from '../../trust/tuf/releases.ts'
 import type { Installation, StagedRelease, Trial } from '../../setup/trials/installation.ts'
 import { NodeUpgrade, assertSigned } from './node-upgrade.ts'
 import { STATUS_METHOD, SWITCH_METHOD } from './methods.ts'
-import { readRelease, releaseOf, type ReleaseFile } from '../../setup/release-files.ts'
+import { readRelease, type ReleaseFile, type ReleaseFiles } from '../../setup/release-files.ts'
 import { ReleaseStore, UNUSED_MS } from './release-store.ts'
 import { sendExecutable } from './send-executable.ts'
 import { SAMPLE_CODE_BYTES, sampleExecutable } from './testing/sample-executable.ts'
@@ -82,6 +82,11 @@ async function newSwarm(t: ExecutionContext) {
   }
   const client = new ApiClient(host, 'test')
   return { ...site, old, store, replica, trust, metadata, freeze, client }
+}
+
+function releaseOf({ version, files }: ReleaseFiles) {
+  const digests = files.map(({ architecture, digest }) => [architecture, digest] as const)
+  return { version, digests: Object.fromEntries(digests) }
 }
 
 test('versions are ordered as in Semantic Versioning', (t) => {

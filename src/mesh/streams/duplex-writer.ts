@@ -50,10 +50,6 @@ export class DuplexWriter {
     return this.#ended
   }
 
-  get lost(): SwarmError | undefined {
-    return this.#error
-  }
-
   /** @throws UNAVAILABLE */
   async write(chunk: Uint8Array): Promise<void> {
     assert(!this.#ended, 'write after end of a mesh stream')

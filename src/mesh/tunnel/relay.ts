@@ -63,11 +63,6 @@ export class Relay {
     this.#limits = { tunnels: TUNNELS_MAX, tunnelsPerPeer: TUNNELS_PER_PEER_MAX, ...limits }
   }
 
-  /** Number of tunnels that currently run through this node. */
-  get tunnels(): number {
-    return this.#active.size
-  }
-
   /**
    * Relays one tunnel until it ends.
    * @throws RESOURCE_EXHAUSTED, PERMISSION_DENIED, or the next hop's error

@@ -94,11 +94,6 @@ export class PeerProgressTracker {
     this.#components = components
   }
 
-  /** Number of nodes being waited for. */
-  get size(): number {
-    return this.#waitQueues.size
-  }
-
   /**
    * Waits for nodes to reach an index. Returns the nodes that did not, because they have no link or
    * the wait ended early.
