@@ -1,10 +1,9 @@
 /** Extracts a tar archive into a directory of a container or a build context. */
-import { resolveUser } from '../runtime/shared/user.ts'
+import { resolveUser, readUserFiles } from '../runtime/shared/user.ts'
 import { hasErrno, invalidArgument, SwarmError } from '../base/errors.ts'
 import {
   Directory,
   toByteString,
-  readTextInRoot,
   fromByteString,
   type FileLocation,
 } from '../host/files/rooted-files.ts'
@@ -81,10 +80,7 @@ async function resolveTarget(root: Directory, path: string): Promise<string> {
 }
 
 async function lookUpOwner(root: string, user: string): Promise<Owner> {
-  const [passwd, group] = await Promise.all([
-    readTextInRoot(root, '/etc/passwd'),
-    readTextInRoot(root, '/etc/group'),
-  ])
+  const { passwd, group } = await readUserFiles(root)
   const { uid, gid } = resolveUser({ user, groups: [], passwd, group })
   return { uid, gid }
 }

@@ -7,7 +7,6 @@ import { mkdir } from 'node:fs/promises'
 import { isAbsolute, join } from 'node:path'
 import { writeJsonFile } from '../../base/json-file.ts'
 import { SerialQueues } from '../../base/serial-queue.ts'
-import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import type { SecurityCapability } from '../capabilities.ts'
 import type { Confinement } from '../confinement.ts'
 import type { TaskNetworks, TaskPlan, TaskSecurity } from '../executor.ts'
@@ -18,7 +17,7 @@ import { withImageVolumes } from '../../store/specs/mount-options.ts'
 import { resolveSpecMounts, withoutReplaced, type MountContext } from '../shared/mounts.ts'
 import { cleanUpAfterExit, isStandaloneDirectory } from '../shared/task-cleanup.ts'
 import { TaskFiles } from '../shared/task-files.ts'
-import { resolveUser, type ContainerUser } from '../shared/user.ts'
+import { resolveUser, type ContainerUser, readUserFiles } from '../shared/user.ts'
 import type { CgroupInfo } from './cgroup-info.ts'
 import { writeCheckProcess } from './check-container.ts'
 import { writeContainerFiles } from './container-files.ts'
@@ -232,10 +231,7 @@ function environmentOf(plan: TaskPlan, user: ContainerUser, hasTerminal: boolean
 async function lookUpUser(plan: TaskPlan): Promise<ContainerUser> {
   const container = plan.task.spec.ContainerSpec
   const root = join(plan.directory, 'rootfs')
-  const [passwd, group] = await Promise.all([
-    readTextInRoot(root, '/etc/passwd'),
-    readTextInRoot(root, '/etc/group'),
-  ])
+  const { passwd, group } = await readUserFiles(root)
   const user = container.User || plan.image.config.user
   const groups = [...(container.Groups ?? []), ...(plan.deviceEdits?.groups.map(String) ?? [])]
   return resolveUser({ user, groups, passwd, group })

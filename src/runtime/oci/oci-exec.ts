@@ -10,7 +10,6 @@ import { delay, type Clock } from '../../base/clock.ts'
 import { SwarmError, hasErrno } from '../../base/errors.ts'
 import { lastLogMessage } from '../../formats/start-failure.ts'
 import type { ExecProcess, ExecProcessRequest } from '../operations/process-session.ts'
-import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import { toolEnvironment } from '../../host/run-command.ts'
 import { mergeEnvironment } from '../shared/command-line.ts'
 import { readJsonFile, readTextFile } from '../../base/json-file.ts'
@@ -23,7 +22,7 @@ import type { ContainerAccess } from './container-access.ts'
 import { runtimeJson, type HostLimits } from './host-limits.ts'
 import { runtimeCommand, type OciRuntime } from './runtime.ts'
 import type { OciSpec } from './spec.ts'
-import { resolveUser } from '../shared/user.ts'
+import { resolveUser, readUserFiles } from '../shared/user.ts'
 
 /** How often to look for the PID file of a process that is starting. */
 const START_POLL_MS = 5
@@ -182,10 +181,7 @@ async function buildExecSection(
     cwd: cwd ?? initSection['cwd'],
   }
   if (name === undefined) return { ...common, env: mergeEnvironment(base, env) }
-  const [passwd, group] = await Promise.all([
-    readTextInRoot(root, '/etc/passwd'),
-    readTextInRoot(root, '/etc/group'),
-  ])
+  const { passwd, group } = await readUserFiles(root)
   const { home, ...user } = resolveUser({ user: name, groups, passwd, group })
   // HOME follows the user, unless the container or its image sets another directory.
   const initUid = String((initSection['user'] as { readonly uid: number }).uid)

@@ -2,7 +2,6 @@
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import type {
   ContainerUsage,
   ExecProcess,
@@ -19,7 +18,7 @@ import type {
 } from '../capabilities.ts'
 import type { CheckResult } from '../executor.ts'
 import type { TaskLogs } from '../output/task-logs.ts'
-import { resolveUser } from '../shared/user.ts'
+import { resolveUser, readUserFiles } from '../shared/user.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { PendingAttachments } from '../operations/pending-attachments.ts'
 import { startExecProcess } from '../operations/exec-process.ts'
@@ -127,10 +126,7 @@ async function resolveExecUser(
   if (name === undefined && !isPrivileged) {
     return { env: mergeEnvironment(base, env), user: settings.user }
   }
-  const [passwd, group] = await Promise.all([
-    readTextInRoot(root, '/etc/passwd'),
-    readTextInRoot(root, '/etc/group'),
-  ])
+  const { passwd, group } = await readUserFiles(root)
   const { uid, gid, home } = resolveUser({ user: name ?? '', groups: [], passwd, group })
   const canSwitchUser = ['chroot', 'copy'].includes(effectiveMode(settings))
   if (uid !== 0 && !canSwitchUser) {

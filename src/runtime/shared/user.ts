@@ -6,6 +6,7 @@
 import { invalidArgument } from '../../base/errors.ts'
 import { ID_MAX, parseGroups, parseId, parsePasswd } from '../../formats/user-database.ts'
 import type { GroupEntry, PasswdEntry } from '../../formats/user-database.ts'
+import { readTextInRoot } from '../../host/files/rooted-files.ts'
 
 export interface ContainerUser {
   readonly uid: number
@@ -15,14 +16,26 @@ export interface ContainerUser {
   readonly home: string
 }
 
-/** The user to look up, and the contents of the image's passwd and group files. */
-interface UserQuery {
+/** The contents of an image's passwd and group files. */
+interface UserFiles {
+  readonly passwd: string
+  readonly group: string
+}
+
+/** The user to look up. */
+interface UserQuery extends UserFiles {
   /** The user string from the image or spec. Empty means root. */
   readonly user: string
   /** Additional groups, by name or number. */
   readonly groups: readonly string[]
-  readonly passwd: string
-  readonly group: string
+}
+
+export async function readUserFiles(root: string): Promise<UserFiles> {
+  const [passwd, group] = await Promise.all([
+    readTextInRoot(root, '/etc/passwd'),
+    readTextInRoot(root, '/etc/group'),
+  ])
+  return { passwd, group }
 }
 
 /** @throws INVALID_ARGUMENT, with Docker's message, if the image has no such user or group */
