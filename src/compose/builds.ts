@@ -28,17 +28,24 @@ export interface ServiceBuild {
   readonly constraints: readonly string[]
 }
 
-interface Recipe {
+interface Recipe extends BuildSettings {
   /** An absolute path or a URL. */
   readonly context: string
   /** An absolute path, a path in a remote context, inline content, or undefined for the default. */
   readonly dockerfile: string | Uint8Array | undefined
+}
+
+/** The options of a build that `skein build` and a `build` section have in common. */
+export interface BuildSettings {
   readonly args: Readonly<Record<string, string>>
   readonly labels: Readonly<Record<string, string>>
+  /** Empty for the platform of the daemon's node. */
   readonly platforms: readonly string[]
+  /** Entries of the form `NAME:ADDRESS`. */
   readonly extraHosts: readonly string[]
   readonly target: string | undefined
   readonly network: string | undefined
+  /** The size of `/dev/shm` in RUN steps. */
   readonly sharedMemoryBytes: number | undefined
   readonly ulimits: ReturnType<typeof buildUlimits>
   readonly noCache: boolean

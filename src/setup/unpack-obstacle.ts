@@ -10,11 +10,7 @@ import { findInPath } from '../host/find-tool.ts'
 import { installCommandFor } from '../host/requirements/installed.ts'
 import { missingPrograms, type HostProgram } from '../host/requirements/programs.ts'
 import { HOST_PATH } from '../host/search-path.ts'
-
-interface Obstacle {
-  readonly problem: string
-  readonly advice: string
-}
+import type { Obstacle } from './trials/launch.ts'
 
 /** Ignores a program if the host has any copy of it, because the daemon falls back to that. */
 export async function unpackObstacle(

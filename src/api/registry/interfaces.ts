@@ -1,10 +1,9 @@
 /** The dependencies of the registry endpoint, and the request type that its routes receive. */
-import type { IncomingHttpHeaders } from 'node:http'
-import type { Requester } from '../../identity/requester.ts'
 import type { EndpointImages } from '../../image/endpoint/interfaces.ts'
 import type { LocalCallers } from '../../http/callers.ts'
 import type { ApiComponents } from '../components.ts'
 import type { Reply } from '../../http/reply.ts'
+import type { ApiRequest } from '../../http/request.ts'
 
 export type RegistryComponents = Pick<
   ApiComponents,
@@ -16,14 +15,10 @@ export type RegistryComponents = Pick<
 }
 
 /** An authorised request. */
-export interface RegistryRequest {
-  readonly method: string
-  readonly parameters: Readonly<Record<string, string>>
-  readonly query: URLSearchParams
-  readonly headers: IncomingHttpHeaders
-  readonly body: AsyncIterable<Uint8Array>
-  readonly signal: AbortSignal
-  readonly requester: Requester
+export interface RegistryRequest extends Pick<
+  ApiRequest,
+  'method' | 'parameters' | 'query' | 'headers' | 'body' | 'signal' | 'requester'
+> {
   /**
    * Reports whether this daemon sent the request. If so, the handler must not query this daemon
    * again.

@@ -16,6 +16,7 @@ import { ignoreUnresolved, fromByteString } from './rooted-files.ts'
 import type { Directory, OpenLocation, FileLocation } from './rooted-files.ts'
 import type { SpecialFile } from '../system-calls.ts'
 import { badTar } from '../../formats/tar/tar-error.ts'
+import type { TarEntry } from '../../formats/tar/tar-header.ts'
 
 /** Linux's `NAME_MAX`. */
 const NAME_BYTES_MAX = 255
@@ -31,21 +32,7 @@ const BATCH_FILES = 64
 const BATCH_BYTES = 512 * 1024
 
 /** One file of a tree, as in a tar header. Paths are byte strings. */
-export interface TreeEntry {
-  readonly type: 'file' | 'directory' | 'symlink' | 'hardlink' | SpecialFile['type']
-  readonly path: string
-  /** Empty unless it is a symbolic or hard link. */
-  readonly linkPath: string
-  readonly sizeBytes: number
-  /** Permission bits, including setuid, setgid and sticky. */
-  readonly mode: number
-  readonly uid: number
-  readonly gid: number
-  readonly modifiedSeconds: number
-  readonly major: number
-  readonly minor: number
-  readonly xattrs?: ReadonlyMap<string, Uint8Array>
-}
+export type TreeEntry = Omit<TarEntry, 'sparse' | 'xattrs'> & Partial<Pick<TarEntry, 'xattrs'>>
 
 export interface WriteRules {
   /** The directory that entries are relative to, as a path from the root. Defaults to the root. */

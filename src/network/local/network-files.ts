@@ -10,7 +10,7 @@ import { setAside } from '../../base/damaged-file.ts'
 import { makeDirectoryDurably, removeDurably } from '../../host/files/durable-directory.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { readJsonFile, writeJsonFile } from '../../base/json-file.ts'
-import type { HostPortRequest, LocalNetwork, NetworkMember } from './local-network.ts'
+import type { LocalNetwork, NetworkedContainer, NetworkMember } from './local-network.ts'
 import type { Logger } from '../../base/log.ts'
 
 /** A container's endpoint together with the name of its interface. */
@@ -20,14 +20,8 @@ export interface DeviceEndpoint extends NetworkMember {
 }
 
 /** A container that is connected to networks. Its endpoints are stored as `places`. */
-export interface ConnectedContainer {
-  readonly id: string
-  readonly name: string
+export interface ConnectedContainer extends Omit<NetworkedContainer, 'endpoints'> {
   readonly endpoints: readonly DeviceEndpoint[]
-  readonly ports: readonly HostPortRequest[]
-  readonly hostname?: string | undefined
-  readonly project?: string | undefined
-  readonly nameservers?: readonly string[] | undefined
 }
 
 const text = z.string()

@@ -1,5 +1,6 @@
 /** The types through which `exec` and `attach` expose a container process's streams. */
 import type { Readable, Writable } from 'node:stream'
+import type { InterfaceTraffic } from '../../host/host-usage.ts'
 
 /** Terminal size in characters. */
 export interface TerminalSize {
@@ -99,9 +100,4 @@ export interface NetworkUsage {
 }
 
 /** Totals since the interface was created. */
-export interface TrafficCount {
-  readonly bytes: number
-  readonly packets: number
-  readonly errors: number
-  readonly dropped: number
-}
+export type TrafficCount = InterfaceTraffic

@@ -123,11 +123,7 @@ export interface SecretSpec {
 }
 
 /** A config's settings. Its content is stored outside the spec. */
-export interface ConfigSpec {
-  readonly Name: string
-  readonly Labels?: Labels
-  readonly Templating?: TemplatingSpec
-}
+export type ConfigSpec = SecretSpec
 
 /**
  * The property key for clear-text registry credentials. Encoders skip symbol keys, so the

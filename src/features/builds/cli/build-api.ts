@@ -1,28 +1,13 @@
 /** Typed wrappers for the API calls about builds, like those in `swarm-api.ts`. */
 import type { Readable } from 'node:stream'
-import type { ContainerSpec, Labels } from '../../../store/specs/spec.ts'
 import { ConnectionError } from '../../../client/connection.ts'
 import type { ApiClient, CallOptions, Query } from '../../../client/connection.ts'
-import type { BuildKitOptions } from '../../../compose/buildkit-options.ts'
 import { hasErrno } from '../../../base/errors.ts'
+import type { BuildSettings } from '../../../compose/builds.ts'
 
 /** The settings of a build, apart from its context and Dockerfile. */
-export interface BuildOptions {
+export interface BuildOptions extends BuildSettings {
   readonly tags: readonly string[]
-  readonly args: Readonly<Record<string, string>>
-  readonly labels: Labels
-  /** Empty for the platform of the daemon's node. */
-  readonly platforms: readonly string[]
-  /** Entries of the form `NAME:ADDRESS`. */
-  readonly extraHosts: readonly string[]
-  readonly target: string | undefined
-  readonly network: string | undefined
-  /** The size of `/dev/shm` in RUN steps. */
-  readonly sharedMemoryBytes: number | undefined
-  readonly ulimits: NonNullable<ContainerSpec['Ulimits']>
-  readonly noCache: boolean
-  readonly pull: boolean
-  readonly buildKit: BuildKitOptions
 }
 
 /** One line of the response to `POST /build`. */

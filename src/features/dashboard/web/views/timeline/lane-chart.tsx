@@ -5,7 +5,8 @@ import { pluralise } from '../../../../../base/wording.ts'
 import { useSwarm } from '../../dashboard-context.ts'
 import { Link, pathOf } from '../../router.tsx'
 import type { Tone } from '../../swarm/states.ts'
-import { positionOf, ticksOf, type Lane, type Mark, type Period } from './lanes.ts'
+import { positionOf, ticksOf, type Lane, type Mark } from './lanes.ts'
+import type { TimeSpan } from '../../charts/usage-series.ts'
 
 const LANES_AT_FIRST = 15
 const ROW_HEIGHT = 14
@@ -31,7 +32,7 @@ const LEGEND = [
 
 interface LaneChartProps {
   readonly lanes: readonly Lane[]
-  readonly period: Period
+  readonly period: TimeSpan
   /** The distance between the ticks of the axis. */
   readonly stepMs: number
 }

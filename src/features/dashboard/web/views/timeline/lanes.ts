@@ -4,11 +4,7 @@ import { byName } from '../../../../../base/wording.ts'
 import type { TimelineEntryJson } from '../../../../timeline/api-types.ts'
 import { problemHeadline } from '../../swarm/problem-text.ts'
 import { needsAttention, problemTone, type Tone } from '../../swarm/states.ts'
-
-export interface Period {
-  readonly fromMs: number
-  readonly toMs: number
-}
+import type { TimeSpan } from '../../charts/usage-series.ts'
 
 /** Positions are percentages of the period. A single event ends where it starts. */
 export interface Mark {
@@ -41,7 +37,7 @@ export function toneOf({ Kind, Severity }: TimelineEntryJson): Tone {
   return Kind === 'problem-ended' ? 'good' : TONES[Severity]
 }
 
-export function positionOf(timeMs: number, { fromMs, toMs }: Period): number {
+export function positionOf(timeMs: number, { fromMs, toMs }: TimeSpan): number {
   return Math.min(100, Math.max(0, (100 * (timeMs - fromMs)) / (toMs - fromMs)))
 }
 
@@ -52,7 +48,7 @@ export function positionOf(timeMs: number, { fromMs, toMs }: Period): number {
 export function lanesOf(
   entries: readonly TimelineEntryJson[],
   current: readonly Problem[],
-  period: Period,
+  period: TimeSpan,
 ): Lane[] {
   const ids = new Set(entries.map(({ ID }) => ID))
   const recorded = entries
@@ -85,7 +81,7 @@ function severity(items: readonly Item[]): number {
   return items.reduce((worst, { tone }) => Math.max(worst, TONE_ORDER.indexOf(tone)), 0)
 }
 
-function entryItem(entry: TimelineEntryJson, period: Period): Item {
+function entryItem(entry: TimelineEntryJson, period: TimeSpan): Item {
   const { Kind, Time, BeganAt = Time, EndedAt } = entry
   const at = (time: string): number => positionOf(Date.parse(time), period)
   const isOpen = Kind === 'problem-began' && EndedAt === undefined
@@ -100,7 +96,7 @@ function entryItem(entry: TimelineEntryJson, period: Period): Item {
   }
 }
 
-function problemItem(problem: Problem, period: Period): Item {
+function problemItem(problem: Problem, period: TimeSpan): Item {
   return {
     id: problem.SubjectID,
     name: problem.Subject,
@@ -123,7 +119,7 @@ function intoRows(spans: readonly Mark[]): Mark[][] {
 }
 
 /** Returns the times in the period that are multiples of `stepMs` in the browser's time zone. */
-export function ticksOf({ fromMs, toMs }: Period, stepMs: number): number[] {
+export function ticksOf({ fromMs, toMs }: TimeSpan, stepMs: number): number[] {
   const offsetMs = new Date(toMs).getTimezoneOffset() * 60_000
   const firstMs = Math.ceil((fromMs - offsetMs) / stepMs) * stepMs + offsetMs
   const length = Math.floor((toMs - firstMs) / stepMs) + 1

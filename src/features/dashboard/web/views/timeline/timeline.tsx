@@ -14,8 +14,9 @@ import { useDashboard, useSwarm } from '../../dashboard-context.ts'
 import { durationText } from '../../time-text.ts'
 import { TablePage } from '../tables/table-page.tsx'
 import { LaneChart, Subject } from './lane-chart.tsx'
-import { lanesOf, toneOf, type Period } from './lanes.ts'
+import { lanesOf, toneOf } from './lanes.ts'
 import './timeline.css'
+import type { TimeSpan } from '../../charts/usage-series.ts'
 
 const MINUTE_MS = 60_000
 
@@ -109,7 +110,7 @@ export function Timeline(): JSX.Element {
 
 interface ContentsProps {
   readonly timeline: TimelineJson
-  readonly period: Period
+  readonly period: TimeSpan
   readonly stepMs: number
 }
 
