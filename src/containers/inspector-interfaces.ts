@@ -2,23 +2,7 @@
 import type { LimitKind } from '../runtime/standalone-container.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
 import type { NodeContainer } from './interfaces.ts'
-
-/** Paths on the host. A path is undefined while its file does not exist. */
-interface ContainerPaths {
-  readonly hosts?: string | undefined
-  readonly hostname?: string | undefined
-  readonly resolvConf?: string | undefined
-  readonly log?: string | undefined
-}
-
-/** How a container's root is stored: as an overlay of the image's layers, or as a full copy. */
-type ContainerStorage =
-  | {
-      readonly type: 'overlay'
-      /** Undefined while the container has no files of its own. */
-      readonly directories?: Readonly<Record<'merged' | 'upper' | 'work', string>>
-    }
-  | { readonly type: 'copy' }
+import type { TaskPaths, TaskStorage } from '../runtime/task-runs.ts'
 
 interface HealthResult {
   readonly startedAt: string
@@ -44,8 +28,8 @@ export interface ContainerDetails {
   readonly health?:
     | { readonly failingStreak: number; readonly results: readonly HealthResult[] }
     | undefined
-  readonly paths?: ContainerPaths
-  readonly storage?: ContainerStorage
+  readonly paths?: Partial<TaskPaths>
+  readonly storage?: TaskStorage
   readonly security?:
     | {
         readonly appArmorProfile?: string | undefined
