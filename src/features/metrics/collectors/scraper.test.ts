@@ -8,7 +8,7 @@ import { balancerMetrics } from './balancer-metrics.ts'
 import { collector, gauge, type Collector } from '../../../monitoring/collector.ts'
 import { containerMetrics } from './container-metrics.ts'
 import { raftMetrics } from './raft-metrics.ts'
-import { describeMetrics, loadCollectors, openScraper } from './scraper.ts'
+import { SUCCESS, loadCollectors, openScraper } from './scraper.ts'
 import { Exposition, documentedMetrics } from './testing/exposition.ts'
 import type { MetricSources } from '../metric-sources.ts'
 import * as features from '../../../daemon/features.ts'
@@ -37,9 +37,10 @@ function single(name: string, read: () => number | Promise<number>): Collector<M
 }
 
 test('the reference page lists every metric with its type, and no others', async (t) => {
+  const collectors = await loadCollectors(Object.values(features))
   t.deepEqual(
     [...documentedMetrics()].map(([name, { type }]) => `${name} ${type}`).toSorted(),
-    describeMetrics(await loadCollectors(Object.values(features)))
+    [...collectors.flatMap(({ metrics }) => metrics), SUCCESS]
       .map(({ name, type }) => `${name} ${type}`)
       .toSorted(),
   )

@@ -34,7 +34,7 @@ const COLLECTORS: readonly Collector<MetricSources>[] = [
   balancerMetrics,
 ]
 
-const SUCCESS: MetricDescription = {
+export const SUCCESS: MetricDescription = {
   name: 'skein_collector_success',
   type: 'gauge',
   help: '1 if the collector succeeded in this scrape, otherwise 0.',
@@ -52,13 +52,6 @@ export async function loadCollectors(
     collectors.push({ ...own, open: ({ api }) => own.open({ ...api, ...components } as never) })
   }
   return collectors
-}
-
-/** Lists every metric that a node can export. */
-export function describeMetrics(
-  collectors: readonly Collector<never>[],
-): readonly MetricDescription[] {
-  return [...collectors.flatMap(({ metrics }) => metrics), SUCCESS]
 }
 
 /**
