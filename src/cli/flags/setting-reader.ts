@@ -4,6 +4,7 @@ import { errorText, isSwarmError, SwarmError } from '../../base/errors.ts'
 import { variableName, withVariableNames } from '../../base/setting-variables.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError, type CommandContext, type Flag } from '../parser/command.ts'
+import { unquoted } from '../../store/specs/job-schedule.ts'
 
 /**
  * What separates the items of a list besides the commas of a variable. A flag that is not listed
@@ -24,20 +25,13 @@ export function isPathFlag({ name, value }: Flag): boolean {
 /** Trims a path, unless the file really has such a name: it may hold a node's data. */
 export function trimPath(text: string): string {
   const path = text.replace(/^\s*unix:\/\//i, '')
-  const trimmed = unquote(path)
+  const trimmed = unquoted(path)
   return trimmed === path || existsSync(path) ? path : trimmed
 }
 
 /** Removes what systemd and `docker run --env-file` leave in a value: a comment, and quotes. */
 function trimValue(text: string): string {
-  return unquote(text.replace(/\s#.*/s, ''))
-}
-
-function unquote(text: string): string {
-  return text
-    .trim()
-    .replace(/^(["'])(.*)\1$/s, '$2')
-    .trim()
+  return unquoted(text.replace(/\s#.*/s, ''))
 }
 
 export class SettingReader {

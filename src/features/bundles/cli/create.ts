@@ -20,6 +20,7 @@ import { withProgress } from './progress.ts'
 import { prepareSigner, signBundle, type SignedBundle } from './signer.ts'
 import { findProject } from '../../../compose/project.ts'
 import { localFiles } from '../../../compose/local-files.ts'
+import { FILE_FLAG } from '../../../cli/stack/deploy-stack.ts'
 
 const FLAGS: readonly Flag[] = [
   {
@@ -27,13 +28,7 @@ const FLAGS: readonly Flag[] = [
     kind: 'boolean',
     help: 'Find and read the files as skein deploy does (default: as in --since, or false)',
   },
-  {
-    name: 'compose-file',
-    short: 'c',
-    kind: 'list',
-    value: 'file',
-    help: 'Path to a Compose file, or "-" to read from stdin; later files override earlier ones',
-  },
+  FILE_FLAG,
   {
     name: 'expires',
     kind: 'string',
