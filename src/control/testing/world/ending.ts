@@ -7,7 +7,7 @@ import { VOLUME_COPY_LABEL } from '../../../store/specs/service-labels.ts'
 import type { Node } from '../../../store/tables/nodes.ts'
 import type { Service } from '../../../store/tables/services.ts'
 import { slotVolumesId } from '../../../store/tables/slot-volumes.ts'
-import { lacksData, slotKey, type Task } from '../../../store/tables/tasks.ts'
+import { isTerminal, lacksData, slotKey, type Task } from '../../../store/tables/tasks.ts'
 import { isAllocated } from '../../allocator/endpoints.ts'
 import { isDirty } from '../../state/outdated-tasks.ts'
 import { isJob } from '../../model/service-mode.ts'
@@ -183,7 +183,8 @@ function standbyProblem(world: World, slot: WantedSlot): string | undefined {
     return hasSpare(world, slot, primary) ? `${name} has no standby` : undefined
   if (findPair(store, standby)?.primaryNodeId !== primary?.id) return `${name} is not its primary`
   if (world.containers.some(({ id }) => id === standby.id)) return `${name} runs twice`
-  if (isUnassigned(standby) || !standby.status.pair?.isReady) return `${name} has no ready standby`
+  const isPrepared = !isUnassigned(standby) && !isTerminal(standby.status.state)
+  if (!isPrepared || !standby.status.pair?.isReady) return `${name} has no ready standby`
   return isDirty(store, service, standby) ? `the standby of ${name} is outdated` : undefined
 }
 
