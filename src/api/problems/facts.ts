@@ -42,7 +42,7 @@ export interface NodeFacts {
   /** Daemon only. */
   readonly unlockProblem?: string | undefined
   /** Daemon only: what has yet to leave the node, if it is drained. */
-  readonly drain?: Pick<DrainJson, 'Moving' | 'Waiting'> | undefined
+  readonly drain?: Pick<DrainJson, 'Tasks' | 'Moving' | 'Waiting'> | undefined
   /** Daemon only. */
   readonly identityProblem?: string | undefined
 }

@@ -759,3 +759,16 @@ test('a drained node is not called empty while its replica waits for a download'
   await swarm.settle()
   t.is(reason(), 'the node is drained, so it runs no tasks')
 })
+
+test('a drained node is not called empty while a container is still stopping', async (t) => {
+  const { swarm, sources, create } = await start(2)
+  const id = await create(serviceSpec('web'))
+  const { nodeId, spec } = defined(swarm.running(id)[0], 'running task')
+  swarm.behaviours.set(spec.ContainerSpec.Image, 'hang')
+  swarm.setAvailability(nodeId, 'drain')
+  await swarm.settle()
+  t.is(
+    statusReport(sources).Problems.find(({ State }) => State === 'drain')?.Reason,
+    'the node is being drained; keep it up until its tasks have stopped',
+  )
+})

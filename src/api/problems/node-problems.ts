@@ -195,8 +195,8 @@ function drainText(drain: NodeFacts['drain']): string {
   const text = 'the node is being drained; keep it up until its'
   if (drain?.Moving[0] !== undefined) return `${text} volumes have moved`
   const [wait] = drain?.Waiting ?? []
-  if (wait === undefined) return 'the node is drained, so it runs no tasks'
-  return `${text} tasks have stopped (${wait.Name}: ${wait.Reason})`
+  if (wait !== undefined) return `${text} tasks have stopped (${wait.Name}: ${wait.Reason})`
+  return drain?.Tasks ? `${text} tasks have stopped` : 'the node is drained, so it runs no tasks'
 }
 
 function remedyFor(message: string): string {
