@@ -753,7 +753,7 @@ test('a drained node is not called empty while its replica waits for a download'
   t.is(
     reason(),
     'the node is being drained; keep it up until its tasks have stopped ' +
-      '(web.1: fetching its image and preparing, while the previous task still runs)',
+      '(web.1: waiting for its node to prepare it, while the previous task still runs)',
   )
   swarm.behaviours.clear()
   await swarm.settle()

@@ -305,7 +305,7 @@ test('a successor is explained as if it had the room of the task that it replace
   await swarm.settle()
   t.deepEqual(waits(await explainNow(swarm, id)), [
     'an update is under way, with 1 task left to replace',
-    'web.1 fetching its image and preparing, while the previous task still runs',
+    'web.1 waiting for its node to prepare it, while the previous task still runs',
   ])
   const Placement = { Constraints: ['node.labels.disk==ssd'] }
   swarm.updateService(id, (spec) => ({

@@ -312,7 +312,7 @@ export const RULES: Rules<SlotFacts> = {
       if (cause === 'rebalance') return undefined
       const work = isUnassigned(successor)
         ? 'waiting for a node'
-        : 'fetching its image and preparing'
+        : 'waiting for its node to prepare it'
       return wait(successor, `${work}, while the previous task still runs`, readyAtMs)
     }
     if (!isPartOfUpdate(slot, preparation)) return handOver(slot, preparation)
