@@ -11,6 +11,7 @@
  */
 import { nameList } from '../../base/wording.ts'
 import { requiredVolumes } from '../../store/specs/compose-mounts.ts'
+import { lacksScheduledCopy } from '../../store/specs/data-policy.ts'
 import { wantsStandby } from '../../store/specs/standby.ts'
 import { COPY_AGE_LABEL, FAILOVER_DELAY_LABEL } from '../../store/specs/volume-failover.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -122,7 +123,10 @@ class HomeSearch {
       return { ...home, reason: moveText(store, record) }
     const tooOld = this.usableCopy(data, Infinity)
     const limit = `${COPY_AGE_LABEL}=${ageText(policy.maxCopyAgeMs)}`
-    const note = tooOld ? `, and ${copyText(store, record, tooOld.nodeId)} exceeds ${limit}` : ''
+    const none = lacksScheduledCopy(policy)
+      ? ', and there is no scheduled copy to fail over to'
+      : ''
+    const note = tooOld ? `, and ${copyText(store, record, tooOld.nodeId)} exceeds ${limit}` : none
     return { ...home, reason: waitingReason(home, policy.waitsBecause) + note }
   }
 

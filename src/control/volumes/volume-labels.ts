@@ -1,7 +1,12 @@
 /** Checks a service's `skein.volumes` labels against its spec, its partners and the swarm. */
 import { features, requiredRelease } from '../../store/features.ts'
 import { isRequiredVolume } from '../../store/specs/compose-mounts.ts'
-import { MOVE_SETTING, PIN_SETTING, dataPolicy } from '../../store/specs/data-policy.ts'
+import {
+  MOVE_SETTING,
+  PIN_SETTING,
+  dataPolicy,
+  lacksScheduledCopy,
+} from '../../store/specs/data-policy.ts'
 import { PER_NODE } from '../../store/specs/local-volume.ts'
 import { VOLUMES_LABEL, VOLUME_COPY_LABEL } from '../../store/specs/service-labels.ts'
 import { PER_SITE_LABEL, isPerSite } from '../../store/specs/site-replicas.ts'
@@ -67,6 +72,7 @@ export function volumeLabelWarnings(store: StoreView, spec: ServiceSpec): readon
   return [
     ...unused(isAlone ? copyingLabels(spec) : [], ' until the swarm has a second node'),
     ...unused(isPinned ? limitLabels(spec) : [], ', because a pinned service never fails over'),
+    ...uncopiedWarnings(store, spec),
     ...externalVolumeWarnings(store, spec),
     ...sharingWarnings(store, spec),
   ]
@@ -74,6 +80,15 @@ export function volumeLabelWarnings(store: StoreView, spec: ServiceSpec): readon
 
 function unused(labels: readonly string[], cause: string): string[] {
   return labels.map((label) => `label ${label} has no effect${cause}`)
+}
+
+function uncopiedWarnings(store: StoreView, spec: ServiceSpec): string[] {
+  const partners = partnersOf(store, spec, localVolumeNames(spec), undefined)
+  const policy = dataPolicy(spec, { partners: partners.map(({ service }) => service.spec) })
+  const cause =
+    ` without a copy to fail over to: with ${MOVE_SETTING}, a task waits for a lost ` +
+    `node; to schedule copies, add the label ${VOLUME_COPY_LABEL}`
+  return unused(lacksScheduledCopy(policy) ? limitLabels(spec) : [], cause)
 }
 
 function externalVolumeWarnings(store: StoreView, spec: ServiceSpec): string[] {

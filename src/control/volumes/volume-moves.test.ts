@@ -280,7 +280,8 @@ test('with move, a task waits for a lost node rather than use what a move has le
   await f.lose('n2')
   t.is(
     f.waiting,
-    'waiting for node host-n2, which has volume db (skein.volumes=move): the node is down',
+    'waiting for node host-n2, which has volume db (skein.volumes=move): the node is down, ' +
+      'and there is no scheduled copy to fail over to',
   )
 })
 
@@ -470,4 +471,23 @@ test('labels that cannot work are refused, and those without effect cause a warn
     volumeLabelWarnings(alone.store, database(HOURLY)).join(),
     /until the swarm has a second node/,
   )
+})
+
+test('a failover delay causes a warning if the task would have no copy to fail over to', async (t) => {
+  const { store } = (await Fixture.start([database(HOURLY, { name: 'app', source: 'shared' })]))
+    .swarm
+  const delay = { 'skein.volumes.failover-delay': '20s' }
+  const warnings = (labels: ServiceSpec['Labels'], source = 'db') =>
+    volumeLabelWarnings(store, database({ ...delay, ...labels }, { source })).filter((text) =>
+      text.includes('failover-delay has no effect without a copy to fail over to'),
+    )
+  t.regex(warnings(MOVE).join(), /add the label skein.volumes.copy$/)
+  t.deepEqual(warnings(MOVE, 'shared'), [], 'a partner has a schedule')
+  const others = [
+    {},
+    { 'skein.volumes': 'pin' },
+    { ...MOVE, ...HOURLY },
+    { ...MOVE, 'skein.standby': '5s' },
+  ]
+  for (const labels of others) t.deepEqual(warnings(labels), [])
 })

@@ -82,6 +82,11 @@ export function dataPolicy<T extends Labelled>(
   }
 }
 
+/** Whether a failover needs a copy, but neither a schedule nor a standby provides one. */
+export function lacksScheduledCopy({ onLoss, acceptsLeftovers, hasStandby }: DataPolicy): boolean {
+  return onLoss === 'copy' && !acceptsLeftovers && !hasStandby
+}
+
 /**
  * Returns the label with which `skein deploy` protects a service's data. Compose never gives a
  * container an empty volume in place of its data, so the service is pinned. If the labels of the
