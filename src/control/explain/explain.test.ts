@@ -11,6 +11,7 @@ import { NodeUsage, hostPortKeys } from '../plan/node-usage.ts'
 import { isUnassigned, shouldRun } from '../model/task-state.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { volume, withImage, withMounts } from '../testing/specs.ts'
+import { Fixture, MOVE, database } from '../testing/volume-fixture.ts'
 import { changedLoad, changedSpec, isNodeChange, isServiceChange, type Change } from './changes.ts'
 import { explain, type Explanation } from './explain.ts'
 import { slotName } from '../../store/task-names.ts'
@@ -615,4 +616,24 @@ test('a full disk has a remedy', async (t) => {
   const swarm = await swarmOf({ description: { isDiskFull: true } })
   const id = await deploy(swarm, web(1))
   t.regex(advice(await explainNow(swarm, id)).join(), /free disk space on pi-0/)
+})
+
+/** Drains the node of `db.1` while the only other node has a full disk. */
+async function explainBlockedMove(): Promise<Explanation> {
+  const f = await Fixture.start([database(MOVE)], 2)
+  f.swarm.updateNode('n0', ({ description }) => ({
+    description: { ...description, isDiskFull: true },
+  }))
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(0)
+  return explainNow(f.swarm, f.id)
+}
+
+test('if a move is blocked, the other nodes are judged as its destinations', async (t) => {
+  const explanation = await explainBlockedMove()
+  t.deepEqual(rejections(explanation), {
+    'host-n0': ['the disk is full on the node'],
+    'host-n1': ['the node is drained'],
+  })
+  t.regex(advice(explanation).join(), /make host-n1 active.*free disk space on host-n0/)
 })

@@ -16,12 +16,12 @@ import type { Observations } from '../plan/observations.ts'
 import type { Plan } from '../plan/plan.ts'
 import { replacedTasks } from '../scheduler/handover-placement.ts'
 import { waitingReason } from '../scheduler/home.ts'
-import { findHome } from '../scheduler/volume-placement.ts'
+import { findHome, mustMove } from '../scheduler/volume-placement.ts'
 import { siteCensus, totalCount } from '../state/site-state.ts'
 import { finishedTask, isServing, listSlots } from '../state/slots.ts'
 import { ageText, copyText } from '../volumes/move-text.ts'
 import { findAbsence, returnWait, waitsFor } from '../volumes/returning-nodes.ts'
-import { dataOfService } from '../volumes/slot-data.ts'
+import { dataOfService, dataOfTask } from '../volumes/slot-data.ts'
 import { startNotice, volumeNotices } from '../volumes/volume-notices.ts'
 import { advise, type Advice } from './advice.ts'
 import { countAddresses, groupTasks, nextTask, type TaskGroup } from './demands.ts'
@@ -89,7 +89,9 @@ export async function explain(
   const replaced = placing.flatMap((task) => replacedTasks(plan, task))
   const leftOutIds = new Set([...placing, ...replaced].map(({ id }) => id))
   const loads = readLoads(plan, ({ id }) => leftOutIds.has(id))
-  const demands = groupTasks(plan, service, placing)
+  const demands = groupTasks(plan, service, placing).map((group) =>
+    unbindBlockedMove({ plan, service, demands: [], loads }, group),
+  )
   const situation = { plan, service, demands, loads }
   const blocked = blocker ? pending : pending.slice(shortage ? addresses.count : pending.length)
   const waits = mergeWaits([
@@ -139,6 +141,17 @@ function chooseTasks(
   if (task === undefined) return { kind: 'next', placing: [nextTask(plan, service) ?? []].flat() }
   const isOver = isTerminal(task.status.state) || !shouldRun(task)
   return { kind: 'assigned', placing: isOver || isWaitingStandby(task) ? [] : [task] }
+}
+
+/**
+ * If a move is blocked, every node is judged as a destination. This does not apply if the filters
+ * accept a node, because the move is then blocked by something that they do not see.
+ */
+function unbindBlockedMove(situation: Situation, group: TaskGroup): TaskGroup {
+  const data = dataOfTask(situation.plan, group.task)
+  if (data?.move?.phase !== 'blocked' || !mustMove(situation.plan, group.task, data)) return group
+  const unbound = { ...group, nodeId: undefined }
+  return countPlaced({ ...situation, demands: [unbound] }, []) === 0 ? unbound : group
 }
 
 /** Advice is for tasks that wait, for one more replica, and for a global service without tasks. */

@@ -37,7 +37,7 @@ export function judgeNodes(
 ): Verdict[] {
   const { task } = demand
   const requirements = buildRequirements(task, service, plan.store)
-  const home = findHome(plan, service, task)
+  const home = demand.nodeId === undefined ? undefined : findHome(plan, service, task)
   const elsewhere = (home ? [home] : []).map(({ hostname, volumes }) => {
     return {
       filter: 'volume',
