@@ -637,3 +637,9 @@ test('if a move is blocked, the other nodes are judged as its destinations', asy
   })
   t.regex(advice(explanation).join(), /make host-n1 active.*free disk space on host-n0/)
 })
+
+test('a blocked move names its slot once', async (t) => {
+  const blocked = waits(await explainBlockedMove()).filter((line) => line.includes('cannot move'))
+  t.is(blocked.length, 1)
+  t.regex(blocked.join(), /^db\.1 cannot move volume db/)
+})

@@ -215,7 +215,7 @@ function mergeWaits(waits: readonly TaskWait[]): TaskWait[] {
   return [...groups.values()].flatMap((group) => {
     return group
       .slice(0, 1)
-      .map((wait) => ({ ...wait, tasks: group.flatMap(({ tasks }) => tasks) }))
+      .map((wait) => ({ ...wait, tasks: [...new Set(group.flatMap(({ tasks }) => tasks))] }))
   })
 }
 
@@ -277,8 +277,14 @@ function volumeNotes(plan: Plan, service: Service, tasks: readonly Task[]): Note
       const age = ageText(Date.parse(plan.context.at) - takenMs)
       return { reason: `${copyText(store, record, nodeId)} is ${age} old` }
     })
-    const troubles = (notices.get(slot) ?? []).map(({ reason, advice }) => ({ reason, advice }))
+    // The pending task may wait for the same reason, and the slot must be named only once.
+    const waiting = bySlot.get(slot)?.find(isPending) ?? task
+    const troubles = (notices.get(slot) ?? []).map(({ reason, advice }) => ({
+      reason,
+      advice,
+      tasks: [waiting],
+    }))
     const notes = [...(origin ? [{ reason: origin.message }] : []), ...troubles, ...ages]
-    return notes.map((note) => ({ ...note, tasks: [task] }))
+    return notes.map((note) => ({ tasks: [task], ...note }))
   })
 }
