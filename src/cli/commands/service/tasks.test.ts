@@ -1,5 +1,5 @@
 import test from 'ava'
-import { currentFirst } from './tasks.ts'
+import { currentFirst, waitSubject } from './tasks.ts'
 
 test('a running task is listed before a newer successor that was cancelled', (t) => {
   const task = (ID: string, DesiredState: string, day: number) =>
@@ -16,4 +16,9 @@ test("a job's failed run is listed before an earlier one that completed", (t) =>
   const completed = { DesiredState: 'complete', JobIteration: {} } as never
   const failed = { DesiredState: 'shutdown', JobIteration: { Index: 1 } } as never
   t.deepEqual([completed, failed].toSorted(currentFirst), [failed, completed])
+})
+
+test('a reason that several tasks share is said to apply to each of them', (t) => {
+  t.is(waitSubject(['db.1']), 'db.1')
+  t.is(waitSubject(['db.1', 'web.1']), 'For each of db.1 and web.1')
 })

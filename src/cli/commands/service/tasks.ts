@@ -148,10 +148,15 @@ export async function printTasks(
   }
   const waiting = isIndented ? namedTasks.filter(({ task }) => task.SkeinWait) : []
   for (const [reason, group] of Map.groupBy(waiting, ({ task }) => task.SkeinWait?.Reason)) {
-    const names = nameList(group.map((each) => each.names.task))
+    const names = waitSubject(group.map((each) => each.names.task))
     context.console.writeError(`${printableLine(`${names}: ${reason}`)}\n`)
   }
   return rows.length
+}
+
+/** Names the tasks that share a reason, which is worded for a single task. */
+export function waitSubject(names: readonly string[]): string {
+  return names.length > 1 ? `For each of ${nameList(names)}` : nameList(names)
 }
 
 /**
