@@ -3,6 +3,7 @@ import { SILENT_MESSAGE } from '../../../store/tables/nodes.ts'
 import { nodeDraft } from '../../../store/testing/fixtures.ts'
 import type { Action } from '../../../store/transactions/transaction.ts'
 import { manager, skein } from '../../testing/skein.ts'
+import { shownProblems } from './status.ts'
 
 test('the status of 100 sites fits on a screen, and offline ones hide no other problem', async (t) => {
   const fixture = await manager()
@@ -31,4 +32,17 @@ test('the status of 100 sites fits on a screen, and offline ones hide no other p
   t.true(out.split('\n').length < 40, out)
   const filter = ['--filter', 'node.label=skein.site=s5', '--format', '{{.Hostname}}']
   t.is((await skein(fixture, 'node', 'ls', ...filter)).out, 'host-5-1\nhost-5-2\nhost-5-3\n')
+})
+
+test('outages are shown first, and notices hide neither them nor a stuck move', (t) => {
+  const blank = { SubjectID: '', Subject: '', State: '', Reason: '', Advice: '' }
+  const Problems = [
+    { ...blank, Kind: 'quorum-at-risk', Intended: true as const },
+    ...Array.from({ length: 8 }, () => ({ ...blank, Kind: 'volume-moved' })),
+    { ...blank, Kind: 'volume-move-stuck' },
+    { ...blank, Kind: 'replicas-missing' },
+  ]
+  const kinds = shownProblems({ Problems }).map(({ Kind }) => Kind)
+  t.deepEqual(kinds.slice(0, 3), ['replicas-missing', 'volume-move-stuck', 'quorum-at-risk'])
+  t.is(kinds.length, 8)
 })

@@ -3,6 +3,7 @@
  * fix for each problem.
  */
 import { isSiteProblem, type Problem } from '../../../api/problems/problem.ts'
+import { isOutage } from '../../../api/problems/severity.ts'
 import { siteTitle, sitesText, worstFirst } from '../../../api/problems/site-summaries.ts'
 import type { StatusReport } from '../../../api/problems/status-report.ts'
 import { printableData } from '../../../base/printable.ts'
@@ -87,11 +88,18 @@ function reportText(report: StatusReport, colourise: (text: string) => string): 
 }
 
 /** Many offline sites leave at least half of the room to the other problems. */
-function shownProblems({ Problems: all }: StatusReport): Problem[] {
+export function shownProblems({ Problems }: Pick<StatusReport, 'Problems'>): Problem[] {
+  const all = Problems.toSorted((a, b) => urgency(b) - urgency(a))
   const sites = all.filter(isSiteProblem)
   const room = Math.max(PROBLEMS_MAX / 2, PROBLEMS_MAX - (all.length - sites.length))
   const hidden = new Set(sites.slice(room))
   return all.filter((problem) => !hidden.has(problem)).slice(0, PROBLEMS_MAX)
+}
+
+/** Outages come first. Intended states and notices of data that was left behind come last. */
+function urgency({ Kind: kind, Intended }: Problem): number {
+  if (Intended === true || kind === 'volume-moved' || kind === 'standby-data-kept') return 0
+  return isOutage({ kind }) ? 2 : 1
 }
 
 /** If there are too many sites to list, those that are online are only counted. */
