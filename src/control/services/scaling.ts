@@ -20,6 +20,7 @@ import { siteOfSlot, slotsAt } from '../model/site-slots.ts'
 import { siteState } from '../state/site-state.ts'
 import { chooseSlot } from '../slot/apply.ts'
 import { shouldRun } from '../model/task-state.ts'
+import { localVolumeNames } from '../model/task-volumes.ts'
 import { slotsWithData, hasLocalData } from '../volumes/volume-records.ts'
 import { isJob, iterationOf, isGlobal, replicasOf, jobSize } from '../model/service-mode.ts'
 import type { ServiceWork } from '../plan/service-work.ts'
@@ -54,13 +55,19 @@ export function planScaling(work: ServiceWork): void {
  * Returns the empty slots to which a rollback from replicas per site returns. Their data is on
  * nodes without a site, so the sites got new slots, which then become surplus.
  */
-function displacedBySites({ plan, service, summary }: ServiceWork): number[] {
-  const { siteSlots, previousSpec, updateStatus } = service
-  if (!siteSlots || !previousSpec || updateStatus?.state.startsWith('rollback') !== true) return []
-  if (!isPerSite(plan.store, previousSpec)) return []
-  const bound = new Set(siteSlots.flatMap(({ slots }) => slots))
+function displacedBySites(work: ServiceWork): number[] {
+  if (!returnsToLocalData(work)) return []
+  const { plan, service, summary } = work
+  const bound = new Set(service.siteSlots?.flatMap(({ slots }) => slots))
   const kept = slotsWithData(plan, service).slice(0, replicasOf(service.spec))
   return kept.filter((number) => !bound.has(number) && !summary.occupied.has(number))
+}
+
+/** Whether the service has been rolled back from replicas per site to a spec with local volumes. */
+function returnsToLocalData({ plan, service }: ServiceWork): boolean {
+  const { spec, previousSpec, updateStatus } = service
+  if (!previousSpec || updateStatus?.state.startsWith('rollback') !== true) return false
+  return isPerSite(plan.store, previousSpec) && localVolumeNames(spec).length > 0
 }
 
 function fill(work: ServiceWork, [first, ...others]: readonly number[]): void {
@@ -118,10 +125,12 @@ function removeSurplus(work: ServiceWork, count: number): void {
  * first, then slots that are not running. If the service has node-local data, the lowest-numbered
  * slots with data are kept instead.
  */
-function surplusSlots({ plan, service }: ServiceWork): Slot[] {
+function surplusSlots(work: ServiceWork): Slot[] {
+  const { plan, service } = work
   const occupied = listSlots(plan, service).filter(isOccupied)
   const replicas = replicasOf(service.spec)
-  if (occupied.some(({ live }) => live.some((task) => hasLocalData(plan, task)))) {
+  const hasData = occupied.some(({ live }) => live.some((task) => hasLocalData(plan, task)))
+  if (hasData || returnsToLocalData(work)) {
     const withData = new Set(slotsWithData(plan, service))
     const rank = ({ number }: Slot): number => Number(!withData.has(number))
     return occupied.toSorted((a, b) => rank(a) - rank(b) || a.number - b.number).slice(replicas)

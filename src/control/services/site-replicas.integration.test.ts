@@ -14,8 +14,8 @@ import { isPending, isStandby, shouldRun } from '../model/task-state.ts'
 import { censusNote, siteCensus } from '../state/site-state.ts'
 import { FakeSite, STANDBY } from '../testing/fake-site.ts'
 import { Shops, perSite } from '../testing/shop-fixture.ts'
-import { perNode, withImage, withTemplate } from '../testing/specs.ts'
-import { HOURLY, MOVE, PIN, database } from '../testing/volume-fixture.ts'
+import { perNode, volume, withImage, withMounts, withTemplate } from '../testing/specs.ts'
+import { Fixture, HOURLY, MOVE, PIN, database } from '../testing/volume-fixture.ts'
 import { resumeService } from '../volumes/restored-volumes.ts'
 import { acceptNotices, chooseVolumes } from '../volumes/volume-choices.ts'
 import { findNotice } from '../testing/notices.ts'
@@ -342,4 +342,23 @@ test('whatever contradicts the label is refused or reported', async (t) => {
   t.throws(() => assertSiteCountApplies(swarm.store, scaled(1)), { message: /does not apply/ })
   t.is(siteWarnings(swarm.store, scaled(5)).length, 1)
   t.deepEqual(siteWarnings(swarm.store, scaled(2)), [])
+})
+
+test('a rollback to a network volume does not return to the slot of an earlier local one', async (t) => {
+  const f = await Fixture.start([database({})])
+  const { swarm } = f
+  f.label('n2', { 'skein.site': 'a' })
+  const shared = volume('shared', { type: 'nfs', device: ':/data' })
+  for (const change of [(spec) => withMounts(spec, shared), (spec) => perSite(spec, 1)]) {
+    swarm.updateService(f.id, change)
+    await swarm.settle(9_000, 100)
+  }
+  const { id, slot } = f.task
+  t.is(slot, 2)
+  swarm.updateService(f.id, (spec) => spec, true)
+  await swarm.settle(9_000, 100)
+  const { index } = swarm.store
+  await swarm.settle(1_000, 100)
+  t.is(swarm.store.index, index)
+  t.is(f.task.id, id)
 })
