@@ -555,6 +555,15 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       ['rollback', 'app'],
     ],
   },
+  'a drain overtakes an update whose new task cannot start': {
+    events: [web(), wait(600), ['update badly', 'web', 2], wait(600), ['drain', 'n0']],
+  },
+  'the successor of a pair has been placed, and has not started': onWorkers(
+    web({ order: 'stop-first', labels: ['skein.standby=on', 'skein.schedule.after=db'] }),
+    wait(600),
+    ['cut off', 'n1'],
+    wait(320_000),
+  ),
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {

@@ -276,8 +276,7 @@ export const RULES: Rules<SlotFacts> = {
    */
   'await-pair'(slot) {
     if (!slot.isHeldByPair) return undefined
-    const placed = slot.live.filter((task) => !isUnassigned(task))
-    const primary = placed.every((task) => slot.isLost(task)) ? placed.at(-1) : undefined
+    const primary = slot.live.findLast((task) => !isUnassigned(task) && slot.isLost(task))
     return hold(primary, 'waiting for the standby to take over, or for the pair to end')
   },
 
@@ -387,8 +386,10 @@ export const RULES: Rules<SlotFacts> = {
    * is a job, leaves local data behind, or has `skein.download-first=off`.
    */
   'replace-drained'(slot) {
-    const old = slot.newest('draining')
-    return old && replaceElsewhere(slot, old, 'prepare-first')
+    const old = slot.withRole('draining').at(-1)
+    if (old === undefined) return undefined
+    if (old === slot.live.at(-1)) return replaceElsewhere(slot, old, 'prepare-first')
+    return wait(old, 'runs on until its successor has been prepared')
   },
 
   /** A task on a node that is down gets a successor, but is kept, because the node may return. */
@@ -503,11 +504,16 @@ export const RULES: Rules<SlotFacts> = {
       : undefined
   },
 
-  /** Of several tasks that compete for a `single` lease, one is kept, even if it is outdated. */
+  /**
+   * Of several tasks that compete for a `single` lease, one is kept, even if it is outdated. A task
+   * whose volumes are being moved does not compete with its successor.
+   */
   'stop-lease-rivals'(slot) {
     if (slot.live.length < 2) return undefined
     const rivals = slot.live.filter((task) => isSingle(task) && task.desiredState === 'running')
-    return stop(allButOne(rivals.filter((task) => !slot.isLost(task))))
+    return stop(
+      allButOne(rivals.filter((task) => !slot.isLost(task) && !slot.runsDuringMove(task))),
+    )
   },
 
   /**

@@ -72,6 +72,8 @@ function hasPreparedSuccessor(swarm: FakeSwarm, task: Task): boolean {
     .tasks(task.serviceId)
     .filter((other) => slotKeyOf(other) === slotKeyOf(task) && other.desiredState === 'running')
     .some(({ status, restartDelay }) => {
+      // A task cannot be prepared while the old one has the last address of a network.
+      if (status.err?.endsWith('no free address')) return true
       return compareTaskStates(status.state, 'ready') >= 0 || restartDelay !== undefined
     })
 }

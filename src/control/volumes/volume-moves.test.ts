@@ -244,6 +244,20 @@ test('a new constraint moves the volume, unless replicas without the label are u
   t.deepEqual([f.nodes, f.hasEveryWrite], [['n2'], true])
 })
 
+test('a new constraint moves the volume of a service that has a single lease', async (t) => {
+  const f = await Fixture.start([database({ ...MOVE, 'skein.partition': 'single:5s' })])
+  f.swarm.latencyMs = 7
+  f.swarm.updateService(f.id, (spec) =>
+    withTemplate(spec, { Placement: { Constraints: ['node.id==n2'] } }),
+  )
+  const successors = new Set<string>()
+  f.swarm.store.onCommit(() => {
+    for (const { id } of f.swarm.tasks(f.id)) if (id !== f.firstId) successors.add(id)
+  })
+  await f.swarm.settle(10_000, 100)
+  t.deepEqual([f.nodes, f.hasEveryWrite, successors.size], [['n2'], true, 1])
+})
+
 test('a drain takes along the volume of a slot without tasks, and forgets a deleted one', async (t) => {
   const f = await Fixture.start([database(MOVE, { replicas: 2, source: 'db-{{.Task.Slot}}' })])
   f.scale(0)
