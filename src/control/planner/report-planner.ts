@@ -63,11 +63,17 @@ export class ReportPlanner {
     this.#markIdleSlots(changes)
     for (const { table, id, before, after } of changes) {
       if (table === 'volumes') this.#marked.add((after ?? before)?.name ?? '')
-      if (table === 'slotVolumes') this.mark(after?.current.volumes ?? [])
+      // Whether a record may change also depends on the other users of its volumes.
+      if (table === 'slotVolumes') this.#markRecords([before, after])
+      if (table === 'services') this.#markRecords(store.find('slotVolumes', 'serviceId', id))
       if (table !== 'nodes') continue
       this.mark(store.find('volumes', 'nodeId', id).map(({ name }) => name))
-      for (const { current } of store.find('slotVolumes', 'nodeId', id)) this.mark(current.volumes)
+      this.#markRecords(store.find('slotVolumes', 'nodeId', id))
     }
+  }
+
+  #markRecords(records: readonly (SlotVolumes | undefined)[]): void {
+    for (const record of records) this.mark(record?.current.volumes ?? [])
   }
 
   /** A record does not follow its volumes to another node while a task or a pair is using them. */
@@ -75,8 +81,8 @@ export class ReportPlanner {
     for (const { table, before, after } of changes) {
       if (table !== 'tasks' || before === undefined || !shouldRun(before)) continue
       if (after !== undefined && shouldRun(after) && !lacksData(after)) continue
-      const record = this.#store.get('slotVolumes', slotVolumesId(before.serviceName, before.slot))
-      this.mark(record?.current.volumes ?? [])
+      const id = slotVolumesId(before.serviceName, before.slot)
+      this.#markRecords([this.#store.get('slotVolumes', id)])
     }
   }
 
