@@ -564,6 +564,33 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
     ['cut off', 'n1'],
     wait(320_000),
   ),
+  "the last user of a removed service's volume drops it after a move": {
+    sites: 'aaabb',
+    events: [
+      withData('db', []),
+      withData('dump', [MOVE]),
+      ['remove', 'db'],
+      ['drain', 'n0'],
+      wait(600),
+      withData('dump', [], { volume: 'b' }),
+    ],
+  },
+  'a canary takes over from a primary that has no task left': {
+    events: [
+      ['pause', 'n0'],
+      withData('db', ['skein.standby=5s', 'skein.update.first=node.id==n1']),
+      withData('dump', []),
+      ['deploy', { name: 'app' }],
+      ['drain', 5],
+      wait(20),
+      ['deploy', { name: 'web' }],
+      ['heal'],
+      ['drain', 3],
+      ['update', 'db'],
+      ['cut uplink', 1],
+      wait(20_000),
+    ],
+  },
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {

@@ -2,6 +2,7 @@
 import { pairReportOf, partnerOf, type Pair } from '../../store/specs/standby.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { Task, TaskStandby } from '../../store/tables/tasks.ts'
+import { promotedService } from '../model/canaries.ts'
 import { isUsable } from '../model/node-condition.ts'
 import type { Slot } from '../model/slot-index.ts'
 import type { ServiceContext } from '../plan/service-work.ts'
@@ -72,7 +73,9 @@ export class TakeoverFacts implements PairedSlot {
    */
   standbyFor(primary: Task, mark: TaskStandby): Task | undefined {
     const { primaryNodeId: nodeId } = this.pair
-    const placement = new StandbyPlacement(this.#context, primary)
+    // The node need not be a canary node. If it is, the standby is updated later.
+    const service = promotedService(this.#context.service)
+    const placement = new StandbyPlacement({ ...this.#context, service }, primary)
     return placement.hasCapacityOn(nodeId) ? placement.standbyOn(nodeId, mark) : undefined
   }
 }

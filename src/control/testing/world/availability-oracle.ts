@@ -17,7 +17,7 @@ import { slotKeyOf } from '../../model/slot-index.ts'
 import { isCanaryNode, isOnTrial } from '../../model/canaries.ts'
 import { isDirty } from '../../state/outdated-tasks.ts'
 import { isGlobal, iterationOf } from '../../model/service-mode.ts'
-import { updateSettings, isRollingBack } from '../../model/update-settings.ts'
+import { settingsOf, updateSettings, isRollingBack } from '../../model/update-settings.ts'
 import { isStandby, isUnassigned, shouldRun } from '../../model/task-state.ts'
 import { excuseFor, groupsOf, isServed, wantedSlots, type WantedSlot } from './gaps.ts'
 import {
@@ -192,7 +192,9 @@ class AvailabilityOracle {
     // The slot may have been in the middle of an earlier update when the phase began.
     if (service.canary !== undefined && !isCanaryNode(service, node) && !isEarlier)
       return 'before the canaries were promoted'
-    const { order, parallelism } = updateSettings(service)
+    // A rebalancing never uses the settings for rollbacks.
+    const settings = isOutdated ? updateSettings(service) : settingsOf(service.spec.UpdateConfig)
+    const { order, parallelism } = settings
     if (order === 'start-first' && canOverlap(stop)) return 'first, in spite of start-first'
     const slots = this.#takenDown.get(service.id) ?? new Set()
     this.#takenDown.set(service.id, slots.add(slotKeyOf(task)))
