@@ -20,6 +20,8 @@ export function watchSites(swarm: FakeSwarm, disks: FakeDisks): void {
     `${swarm.controlTransactions} ${nodeId} ${site}`
   const onTask = (before: Task | undefined, task: Task): void => {
     const { site, nodeId } = task
+    // A task whose service lost the label before it had a node has never run at its site.
+    if (site === undefined && isPlaced(before, task)) taskSites.delete(task.id)
     if (site === undefined) return
     const slot = `${task.serviceId}.${task.slot}`
     if ((slotSites.get(slot) ?? site) !== site) violations.push(`slot ${slot} has changed sites`)

@@ -1,0 +1,39 @@
+/* The random worlds that have revealed a bug in the handling of volumes. */
+import test from 'ava'
+import type { Deployment } from '../testing/world/deployments.ts'
+import type { Event } from '../testing/world/events.ts'
+import { runScenario, type Scenario } from '../testing/world/scenario.ts'
+
+const MOVE = 'skein.volumes=move'
+const TWO_PER_SITE = 'skein.replicas-per-site=2'
+
+function withData(name: string, labels: string[], fields: Partial<Deployment> = {}): Event {
+  const mode = name === 'dump' ? 'job' : 'replicated'
+  return ['deploy', { name, mode, labels, volume: 'a', ...fields }]
+}
+
+function wait(durationMs: number): Event {
+  return ['wait', durationMs]
+}
+
+const REGRESSIONS: Readonly<Record<string, Scenario>> = {
+  'the pending tasks of two sites lose their sites, and start on one node': {
+    sites: 'aabbc',
+    seed: 861288,
+    latencyMs: 150,
+    events: [
+      ['shrink passes', 16],
+      withData('app', [TWO_PER_SITE], { reserves: 'host port' }),
+      withData('db', []),
+      ['power off', 'n4'],
+      wait(12_000),
+      withData('app', [MOVE, 'skein.update.first=node.labels.skein.site==a']),
+    ],
+  },
+}
+
+for (const [title, scenario] of Object.entries(REGRESSIONS)) {
+  test(`the invariants hold when ${title}`, async (t) => {
+    await t.notThrowsAsync(runScenario(scenario))
+  })
+}
