@@ -30,6 +30,19 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       withData('app', [MOVE, 'skein.update.first=node.labels.skein.site==a']),
     ],
   },
+  'a node is relabelled, and the service that left data there is rolled back to having no sites': {
+    sites: 'aaa',
+    events: [
+      withData('db', []),
+      wait(600),
+      withData('db', [TWO_PER_SITE]),
+      wait(600),
+      ['change site', 'n2', 6],
+      ['rollback', 'db'],
+      wait(600),
+      withData('web', [TWO_PER_SITE]),
+    ],
+  },
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {

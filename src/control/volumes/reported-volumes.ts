@@ -178,8 +178,16 @@ function siteOfRecord(store: StoreView, record: SlotVolumes): string | undefined
   return siteOfSlot(store, service, record.slot) ?? ''
 }
 
-/** Returns the sites whose data is in the node's volume. Normally there is at most one. */
-export function sitesOfVolume(store: StoreView, nodeId: string, name: string): string[] {
+/**
+ * Returns the sites whose data is in the node's volume. Normally there is at most one. With
+ * `includesFormer`, the data of a service that is no longer divided by site counts too.
+ */
+export function sitesOfVolume(
+  store: StoreView,
+  nodeId: string,
+  name: string,
+  { includesFormer = false } = {},
+): string[] {
   const volumeId = reportOf(store, nodeId, name)?.version.volumeId
   // A volume with options, or one that was created just now, has no reported identity.
   const isHere = (record: SlotVolumes): boolean =>
@@ -191,11 +199,18 @@ export function sitesOfVolume(store: StoreView, nodeId: string, name: string): s
       : store.find('slotVolumes', 'name', name).filter((record) => {
           return isHere(record) || volumeIdsOf(record).includes(volumeId)
         })
-  return [...new Set(records.flatMap((record) => siteOfRecord(store, record) ?? []))]
+  const formerSite = ({ site, siteVolumeIds }: SlotVolumes): string | undefined =>
+    includesFormer && siteVolumeIds?.includes(volumeId ?? '') ? site : undefined
+  return [
+    ...new Set(records.flatMap((each) => siteOfRecord(store, each) ?? formerSite(each) ?? [])),
+  ]
 }
 
-/** Whether the node's volume holds data that does not belong to the node's site. */
+/**
+ * Whether the node's volume holds data that does not belong to the node's site. A rollback can take
+ * the label from a service, and that must not give the data of one site to another.
+ */
 export function isForeignVolume(store: StoreView, nodeId: string, name: string): boolean {
-  const sites = sitesOfVolume(store, nodeId, name)
+  const sites = sitesOfVolume(store, nodeId, name, { includesFormer: true })
   return sites.length > 0 && !sites.includes(siteOf(store.get('nodes', nodeId)))
 }
