@@ -191,15 +191,16 @@ class HomeSearch {
       if (data.isFailingOverTo(nodeId)) return 0
       return data.sharers.every(({ service }) => allowsNode(plan, service, nodeId)) ? 1 : 2
     }
-    return data.copies
-      .filter(({ nodeId, takenMs, isLeftover }) => {
-        if (isLeftover === true && !policy.acceptsLeftovers) return false
+    const usable = data.copies
+      .filter(({ nodeId, takenMs }) => {
         if (data.isFailingOverTo(nodeId)) return true
         return takenMs >= oldestMs && ownersOf(plan.store, nodeId, current.volumes).length === 0
       })
-      .toSorted((a, b) => rank(a.nodeId) - rank(b.nodeId))
-      .map(({ nodeId }) => this.#on(nodeId))
-      .find(isSuitable)
+      .filter(({ nodeId }) => isSuitable(this.#on(nodeId)))
+    // If an older copy allows a failover anyway, a newer leftover loses fewer writes.
+    const oldest = usable.findLastIndex(({ isLeftover }) => policy.acceptsLeftovers || !isLeftover)
+    const [best] = usable.slice(0, oldest + 1).toSorted((a, b) => rank(a.nodeId) - rank(b.nodeId))
+    return best && this.#on(best.nodeId)
   }
 
   /** Returns the home of a task whose slot has no data yet. */
