@@ -4,6 +4,7 @@ import type { Deployment } from '../testing/world/deployments.ts'
 import type { Event } from '../testing/world/events.ts'
 import { runScenario, type Scenario } from '../testing/world/scenario.ts'
 
+const PIN = 'skein.volumes=pin'
 const MOVE = 'skein.volumes=move'
 const COPY = 'skein.volumes.copy=*/20 * * * * *'
 const STANDBY = 'skein.standby=5s'
@@ -62,6 +63,18 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       ['heal'],
       ['cut off', 'n2'],
       wait(20_000),
+    ],
+  },
+  'a job no longer mounts the volume of a pinned service, whose node is down': {
+    sites: '--',
+    events: [
+      ['pause', 'n0'],
+      withData('db', [PIN]),
+      withData('dump', []),
+      wait(600),
+      ['cut off', 'n1'],
+      withData('dump', [], { volume: 'b' }),
+      wait(70_000),
     ],
   },
 }
