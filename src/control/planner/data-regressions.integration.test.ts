@@ -77,6 +77,16 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       wait(70_000),
     ],
   },
+  'a standby takes over before an update removes the volume that it shares with a job': {
+    sites: 'aaa',
+    events: [
+      ['pause', 'n0'],
+      withData('db', [MOVE]),
+      withData('dump', [MOVE]),
+      ['deploy', { name: 'db', labels: [STANDBY, TWO_PER_SITE, 'skein.schedule.after=db'] }],
+      ['drain', 'n1'],
+    ],
+  },
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {

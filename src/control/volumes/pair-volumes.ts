@@ -7,6 +7,8 @@ import { startedVolumesOf, type Task } from '../../store/tables/tasks.ts'
 import type { StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isGone } from '../model/node-condition.ts'
+import { isJob } from '../model/service-mode.ts'
+import { ownersOf } from '../model/shared-volumes.ts'
 import type { Plan } from '../plan/plan.ts'
 import { rollbackOf, type PairedSlot } from '../state/pair-state.ts'
 import { claimsOf, reportOf } from './claims.ts'
@@ -51,11 +53,24 @@ export function recordsAfterTakeover(plan: Plan, primary: Task): SlotVolumes[] {
     const next = { ...withoutCopies(record, nodeId, volumes), current, abandoned, claims }
     return withFields(next, { ...ON_NEW_NODE, earlier: earlierVolumes(record, volumes) })
   }
-  const jobs = own.with({ current: { ...own.current, volumes: location.volumes } }).sharers
+  const shared = own.with({ current: { ...own.current, volumes: location.volumes } })
   return [
     follow(own.record, location.volumes),
-    ...jobs.map(({ record, current }) => follow(record, current.volumes)),
+    ...followersOf(plan, shared).map((record) => follow(record, record.current.volumes)),
   ]
+}
+
+/**
+ * A standby's node runs no job on the pair's volumes. A job therefore follows even if an update,
+ * which has yet to reach the pair, has ended their partnership.
+ */
+function followersOf(plan: Plan, { current, sharers }: SlotDataView): SlotVolumes[] {
+  const jobs = ownersOf(plan.store, current.nodeId, current.volumes).flatMap(({ id }) => {
+    const data = dataOfRecord(plan, plan.get('slotVolumes', id))
+    if (data?.current.nodeId !== current.nodeId || !isJob(data.service.spec)) return []
+    return data.current.volumes.every((name) => current.volumes.includes(name)) ? data : []
+  })
+  return [...new Map([...sharers, ...jobs].map(({ record }) => [record.id, record])).values()]
 }
 
 /**
