@@ -87,6 +87,17 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       ['drain', 'n1'],
     ],
   },
+  'two services share a volume on a drained node, and every other node rejects one of them': {
+    sites: '--',
+    events: [
+      withData('db', []),
+      withData('app', []),
+      wait(600),
+      ['update badly', 'db', 1],
+      ['drain', 'n0'],
+      wait(70_000),
+    ],
+  },
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {

@@ -18,7 +18,7 @@ import { STATIC_FILTERS } from './node-filters.ts'
 import type { Filter, TaskRequirements } from './requirements.ts'
 
 /** Number of recent failures that makes a node the last choice (SwarmKit's `maxFailures`). */
-const NODE_FAILURES_MAX = 5
+export const NODE_FAILURES_MAX = 5
 
 /** The criteria for comparing nodes, most important first. Lower is better. */
 export interface Score {

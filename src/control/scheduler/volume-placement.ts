@@ -34,6 +34,7 @@ import { returnWait } from '../volumes/returning-nodes.ts'
 import { dataOfTask, policyOf, type TaskData } from '../volumes/slot-data.ts'
 import { hasLocalData, liveTasks, locationOf, tasksOfSlot } from '../volumes/volume-records.ts'
 import { STILL_STOPPING, homeAt, waitingReason, type Home } from './home.ts'
+import { NODE_FAILURES_MAX } from './ranking.ts'
 
 /** Returns the task's home, or undefined if the task may be assigned to any node. */
 export function findHome(plan: Plan, service: Service, task: Task): Home | undefined {
@@ -147,15 +148,18 @@ class HomeSearch {
 
   /**
    * Makes the task wait while a partner is finding their next node. Once that partner has started,
-   * the slot's record follows it (`services/record-starts.ts`).
+   * the slot's record follows it (`services/record-starts.ts`). A partner that cannot start is not
+   * awaited, unless only it has a copy to fail over to.
    */
   #followPartner(data: TaskData, home: Home): Home | undefined {
     const plan = this.#plan
     for (const { service, record } of data.sharers) {
-      const placed = placedTasks(plan, record).find(({ nodeId }) => nodeId !== home.nodeId)
+      const mustFollow = record.copies !== undefined && !this.usableCopy(data)
+      const placed = placedTasks(plan, record)
+        .filter((task) => mustFollow || !keepsBeingRejected(task))
+        .find(({ nodeId }) => nodeId !== home.nodeId)
       const pending = liveTasks(plan, record).findLast(isPending)
-      const copy =
-        record.copies && pending && !this.usableCopy(data) ? findFailover(plan, pending) : undefined
+      const copy = mustFollow && pending ? findFailover(plan, pending) : undefined
       const nextNodeId = placed?.nodeId ?? copy?.nodeId
       if (nextNodeId === undefined || !allowsNode(plan, this.#service, nextNodeId)) continue
       const reason =
@@ -345,6 +349,11 @@ function ifIncomplete(data: TaskData, home: Home, standbyNodeId: string): Home |
 
 function placedTasks(plan: Plan, slot: Pick<Task, 'serviceId' | 'slot'>): Task[] {
   return liveTasks(plan, slot).filter((task) => !isUnassigned(task) && !isLost(plan, task))
+}
+
+/** By this attempt, the scheduler has also tried a second node if there is one. */
+function keepsBeingRejected({ status, attempt }: Task): boolean {
+  return status.state === 'rejected' && attempt >= NODE_FAILURES_MAX
 }
 
 function isSuitable({ obstacle }: Home): boolean {
