@@ -61,12 +61,18 @@ export class ReportPlanner {
   onChanges(changes: readonly Change[]): void {
     const store = this.#store
     this.#markIdleSlots(changes)
+    this.#markNodes(changes)
     for (const { table, id, before, after } of changes) {
       if (table === 'volumes') this.#marked.add((after ?? before)?.name ?? '')
       // Whether a record may change also depends on the other users of its volumes.
       if (table === 'slotVolumes') this.#markRecords([before, after])
       if (table === 'services') this.#markRecords(store.find('slotVolumes', 'serviceId', id))
-      if (table !== 'nodes') continue
+    }
+  }
+
+  #markNodes(changes: readonly Change[]): void {
+    const store = this.#store
+    for (const { id } of changes.filter(({ table }) => table === 'nodes')) {
       this.mark(store.find('volumes', 'nodeId', id).map(({ name }) => name))
       this.#markRecords(store.find('slotVolumes', 'nodeId', id))
     }
