@@ -591,6 +591,39 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       wait(20_000),
     ],
   },
+  'a node is drained while its site waits for a dependency': {
+    sites: 'aa',
+    events: [
+      ['deploy', { name: 'web', labels: [PER_SITE, 'skein.partition=stop:5s'] }],
+      wait(600),
+      ['deploy', { name: 'web', labels: [PER_SITE, 'skein.schedule.after=db'] }],
+      ['drain', 'n1'],
+      wait(600),
+    ],
+  },
+  'a rollback finds a pending canary next to a running task': {
+    sites: 'aaabb',
+    events: [
+      withData('db', []),
+      withData('dump', [], { mode: 'replicated' }),
+      web({ reserves: 'host port', labels: [CANARIES_AT_A], parallelism: 2, replicas: 3 }),
+      ['leave', 'n2'],
+      ['update', 'web', 10],
+      ['swap power', 21],
+      ['update badly', 'web', 21],
+      wait(70_000),
+    ],
+  },
+  "a job has dropped the volume of a pair when the pair's standby takes over": {
+    sites: 'aabbc',
+    events: [
+      withData('db', ['skein.standby=5s', PER_SITE]),
+      withData('dump', [PER_SITE]),
+      ['deploy', { name: 'dump', mode: 'job' }],
+      ['split pair', 0],
+      wait(60_000),
+    ],
+  },
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {

@@ -53,14 +53,11 @@ export function replace(slot: SlotFacts, old: Task, order: Order, options: Optio
 /**
  * Replaces a task that cannot stay where it is, with the spec that it may run outside an update.
  */
-export function replaceElsewhere(
-  slot: SlotFacts,
-  old: Task,
-  order: Order,
-  failures = 0,
-): Step | undefined {
+export function replaceElsewhere(slot: SlotFacts, old: Task, order: Order, failures = 0): Step {
   const source = slot.successorSource(old)
-  return source && replace(slot, old, order, { source, attempt: old.attempt + failures })
+  if (source) return replace(slot, old, order, { source, attempt: old.attempt + failures })
+  const reason = 'cannot be replaced while its site waits for a dependency'
+  return { wait: { task: old, reason }, wakeAtMs: Infinity }
 }
 
 /** Gives the slot a new attempt at the update, while `old` keeps running. */

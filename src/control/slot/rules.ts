@@ -17,7 +17,7 @@ import { isTerminal, type Task, type TaskStandby } from '../../store/tables/task
 import { isOnTrial } from '../model/canaries.ts'
 import { isSingle, isStandby, isUnassigned, shouldRun, isUnplaced } from '../model/task-state.ts'
 import { hasStarted } from '../model/task-volumes.ts'
-import { settingsOf } from '../model/update-settings.ts'
+import { isRollingBack, settingsOf } from '../model/update-settings.ts'
 import { reloaded } from '../state/config-reload.ts'
 import { finishedTask, isOccupied } from '../state/slots.ts'
 import type { Relocation } from './data-facts.ts'
@@ -226,9 +226,14 @@ export const RULES: Rules<SlotFacts> = {
 
   /**
    * Outside the canaries, a pending task with a spec that has not been promoted is dropped. So is
-   * any such task if another task of the slot runs the promoted spec.
+   * any such task if another task of the slot runs the promoted spec. A rollback drops a pending
+   * task with the failed spec, if another task of the slot runs.
    */
   'drop-unpromoted'(slot) {
+    if (isRollingBack(slot.service) && slot.live.some((task) => slot.isServing(task))) {
+      const failed = slot.live.filter((task) => isUnassigned(task) && slot.isOutdated(task))
+      if (failed.length > 0) return { stop: failed }
+    }
     if (!slot.awaitsPromotion) return undefined
     const isServed = slot.live.some((task) => slot.isServing(task) && !slot.isOutdated(task))
     const isUnwanted = (task: Task): boolean =>
@@ -454,7 +459,7 @@ export const RULES: Rules<SlotFacts> = {
     if (missing.type === 'wait')
       return wait(old, 'waiting for its data, or for a usable copy elsewhere', missing.untilMs)
     const step = replaceElsewhere(slot, old, 'at-once')
-    return step && { ...step, records: missing.records }
+    return step.create ? { ...step, records: missing.records } : step
   },
 
   /**

@@ -9,6 +9,7 @@ import type { StoreView } from '../../store/view.ts'
 import { isGone } from '../model/node-condition.ts'
 import { isJob } from '../model/service-mode.ts'
 import { ownersOf } from '../model/shared-volumes.ts'
+import { hasPersistentMounts } from '../model/task-volumes.ts'
 import type { Plan } from '../plan/plan.ts'
 import { rollbackOf, type PairedSlot } from '../state/pair-state.ts'
 import { claimsOf, reportOf } from './claims.ts'
@@ -68,7 +69,8 @@ function followersOf(plan: Plan, { current, sharers }: SlotDataView): SlotVolume
   const jobs = ownersOf(plan.store, current.nodeId, current.volumes).flatMap(({ id }) => {
     const data = dataOfRecord(plan, plan.get('slotVolumes', id))
     if (data?.current.nodeId !== current.nodeId || !isJob(data.service.spec)) return []
-    return data.current.volumes.every((name) => current.volumes.includes(name)) ? data : []
+    const isCovered = data.current.volumes.every((name) => current.volumes.includes(name))
+    return isCovered && hasPersistentMounts(data.service) ? data : []
   })
   return [...new Map([...sharers, ...jobs].map(({ record }) => [record.id, record])).values()]
 }
