@@ -8,7 +8,7 @@ import { SwarmError, invalidArgument } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { isUsedForBackups } from '../../store/backup-secrets.ts'
 import { fileReferences } from '../../store/specs/file-references.ts'
-import type { ConfigSpec, SecretSpec, TaskSpec } from '../../store/specs/spec.ts'
+import type { SecretSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { Config } from '../../store/tables/configs.ts'
 import { FILE_NAME_CHARACTERS_MAX, type FileRotation } from '../../store/tables/file-rotation.ts'
 import { CONTENT, type Secret } from '../../store/tables/secrets.ts'
@@ -20,7 +20,7 @@ import { unfinishedUpdates, describeUpdate } from '../state/unfinished-updates.t
 export type FileTable = 'secrets' | 'configs'
 
 /** The spec of a secret or config. */
-export type FileSpec = SecretSpec & ConfigSpec
+export type FileSpec = SecretSpec
 
 export type StoredFile = Secret | Config
 

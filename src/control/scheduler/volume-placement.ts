@@ -351,7 +351,7 @@ function placedTasks(plan: Plan, slot: Pick<Task, 'serviceId' | 'slot'>): Task[]
   return liveTasks(plan, slot).filter((task) => !isUnassigned(task) && !isLost(plan, task))
 }
 
-/** By this attempt, the scheduler has also tried a second node if there is one. */
+/** The scheduler has tried a second node by this attempt, if there is one. */
 function keepsBeingRejected({ status, attempt }: Task): boolean {
   return status.state === 'rejected' && attempt >= NODE_FAILURES_MAX
 }

@@ -183,9 +183,13 @@ function standbyProblem(world: World, slot: WantedSlot): string | undefined {
     return hasSpare(world, slot, primary) ? `${name} has no standby` : undefined
   if (findPair(store, standby)?.primaryNodeId !== primary?.id) return `${name} is not its primary`
   if (world.containers.some(({ id }) => id === standby.id)) return `${name} runs twice`
-  const isPrepared = !isUnassigned(standby) && !isTerminal(standby.status.state)
-  if (!isPrepared || !standby.status.pair?.isReady) return `${name} has no ready standby`
+  if (!canTakeOver(standby)) return `${name} has no ready standby`
   return isDirty(store, service, standby) ? `the standby of ${name} is outdated` : undefined
+}
+
+function canTakeOver(standby: Task): boolean {
+  const { state, pair } = standby.status
+  return !isUnassigned(standby) && !isTerminal(state) && pair?.isReady === true
 }
 
 /** Standbys get only the capacity that is left, and must suit the jobs that follow them. */
