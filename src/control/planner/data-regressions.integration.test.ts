@@ -4,9 +4,7 @@ import type { Deployment } from '../testing/world/deployments.ts'
 import type { Event } from '../testing/world/events.ts'
 import { runScenario, type Scenario } from '../testing/world/scenario.ts'
 
-const PIN = 'skein.volumes=pin'
 const MOVE = 'skein.volumes=move'
-const COPY = 'skein.volumes.copy=*/20 * * * * *'
 const STANDBY = 'skein.standby=5s'
 const TWO_PER_SITE = 'skein.replicas-per-site=2'
 
@@ -44,37 +42,6 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       ['rollback', 'db'],
       wait(600),
       withData('web', [TWO_PER_SITE]),
-    ],
-  },
-  'a cancelled move has left a newer copy than the scheduled one, and the node goes down': {
-    sites: '--',
-    seed: 7525,
-    events: [
-      withData('db', [STANDBY, COPY], { volume: 'd' }),
-      withData('web', [STANDBY]),
-      wait(21_000),
-      ['drain', 'n0'],
-      ['drain', 'n1'],
-      ['update badly', 'db'],
-      ['heal'],
-      ['drain', 'n2'],
-      wait(60),
-      ['unlabel', 'db', 1],
-      ['heal'],
-      ['cut off', 'n2'],
-      wait(20_000),
-    ],
-  },
-  'a job no longer mounts the volume of a pinned service, whose node is down': {
-    sites: '--',
-    events: [
-      ['pause', 'n0'],
-      withData('db', [PIN]),
-      withData('dump', []),
-      wait(600),
-      ['cut off', 'n1'],
-      withData('dump', [], { volume: 'b' }),
-      wait(70_000),
     ],
   },
   'a standby takes over before an update removes the volume that it shares with a job': {

@@ -154,11 +154,13 @@ class HomeSearch {
   #followPartner(data: TaskData, home: Home): Home | undefined {
     const plan = this.#plan
     for (const { service, record } of data.sharers) {
-      const mustFollow = record.copies !== undefined && !this.usableCopy(data)
+      const live = liveTasks(plan, record)
+      const hasCopy = record.copies && live.some((task) => findFailover(plan, task))
+      const mustFollow = hasCopy && !this.usableCopy(data)
       const placed = placedTasks(plan, record)
         .filter((task) => mustFollow || !keepsBeingRejected(task))
         .find(({ nodeId }) => nodeId !== home.nodeId)
-      const pending = liveTasks(plan, record).findLast(isPending)
+      const pending = live.findLast(isPending)
       const copy = mustFollow && pending ? findFailover(plan, pending) : undefined
       const nextNodeId = placed?.nodeId ?? copy?.nodeId
       if (nextNodeId === undefined || !allowsNode(plan, this.#service, nextNodeId)) continue
@@ -195,16 +197,15 @@ class HomeSearch {
       if (data.isFailingOverTo(nodeId)) return 0
       return data.sharers.every(({ service }) => allowsNode(plan, service, nodeId)) ? 1 : 2
     }
-    const usable = data.copies
-      .filter(({ nodeId, takenMs }) => {
+    return data.copies
+      .filter(({ nodeId, takenMs, isLeftover }) => {
+        if (isLeftover === true && !policy.acceptsLeftovers) return false
         if (data.isFailingOverTo(nodeId)) return true
         return takenMs >= oldestMs && ownersOf(plan.store, nodeId, current.volumes).length === 0
       })
-      .filter(({ nodeId }) => isSuitable(this.#on(nodeId)))
-    // If an older copy allows a failover anyway, a newer leftover loses fewer writes.
-    const oldest = usable.findLastIndex(({ isLeftover }) => policy.acceptsLeftovers || !isLeftover)
-    const [best] = usable.slice(0, oldest + 1).toSorted((a, b) => rank(a.nodeId) - rank(b.nodeId))
-    return best && this.#on(best.nodeId)
+      .toSorted((a, b) => rank(a.nodeId) - rank(b.nodeId))
+      .map(({ nodeId }) => this.#on(nodeId))
+      .find(isSuitable)
   }
 
   /** Returns the home of a task whose slot has no data yet. */

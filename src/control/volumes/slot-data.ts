@@ -18,7 +18,7 @@ import type {
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isDrained, isUsable } from '../model/node-condition.ts'
-import { overlaps, ownersOf } from '../model/shared-volumes.ts'
+import { ownersOf } from '../model/shared-volumes.ts'
 import { siteOfSlot, storeOf } from '../model/site-slots.ts'
 import { hasPersistentMounts } from '../model/task-volumes.ts'
 import { claimsOf, startsAfresh } from './claims.ts'
@@ -26,7 +26,7 @@ import { completeCopies, type CompleteCopy } from './copy-records.ts'
 import { knowsOnlyNames } from './older-formats.ts'
 import { allowsNode, canGather, partnersOf, type Partner } from './partners.ts'
 import { allowedStandbyDelayMs } from './standby-rules.ts'
-import { findSlotData, locationOf, tasksOfSlot, type View } from './volume-records.ts'
+import { findSlotData, tasksOfSlot, type View } from './volume-records.ts'
 
 /** `T` is `SlotData` if the data was found for a task, and so may not have been recorded yet. */
 export class SlotDataView<T extends SlotData = SlotVolumes> {
@@ -141,13 +141,6 @@ export class SlotDataView<T extends SlotData = SlotVolumes> {
     return new SlotDataView(this.#view, this.service, this.slot, { ...this.record, ...fields })
   }
 
-  /** Returns the view of a task that mounts none of these volumes, and so has no partners. */
-  withoutSharers(): SlotDataView<T> {
-    const data = this.with({})
-    data.#sharers = []
-    return data
-  }
-
   #partners(names: readonly string[]): Partner[] {
     return partnersOf(this.#view, this.service.spec, names, this.record.site)
   }
@@ -177,11 +170,8 @@ export function dataOfTask(
   task: Task,
   service = view.get('services', task.serviceId),
 ): TaskData | undefined {
-  const record = findSlotData(view, task)
-  if (service === undefined || record === undefined) return undefined
-  const data = new SlotDataView(view, service, task.slot, record)
-  const { nodeId, volumes } = record.current
-  return overlaps(locationOf(view, task, nodeId).volumes, volumes) ? data : data.withoutSharers()
+  const data = findSlotData(view, task)
+  return service && data && new SlotDataView(view, service, task.slot, data)
 }
 
 /** Returns undefined if the record is missing, or if its service has been removed. */
