@@ -364,7 +364,7 @@ test('a node that claims to be pulling forever does not block the others', async
   const fetcher = {
     fetchDocument: () => Promise.resolve(false),
     isPulledElsewhere: () => Promise.resolve(true),
-    joinTurn: () => undefined,
+    joinPermit: () => undefined,
   }
   const images = new ServiceImages({
     ...{ clock, log: silentLogger, random: systemRandom, peers: undefined },
@@ -385,7 +385,7 @@ test('a node that claims to be pulling forever does not block the others', async
   const name = 'registry.example/web:1'
   const fetching = images.fetch(name, sha256(Buffer.from('')), fetch as never)
   const failed = t.throwsAsync(fetching, { code: 'PERMISSION_DENIED' })
-  while (pulled.atMs === 0) await clock.advance(1_000)
+  await clock.advance(2 * PEER_PULL_TIMEOUT_MS)
   await failed
   t.true(pulled.atMs >= PEER_PULL_TIMEOUT_MS && pulled.atMs < 1.1 * PEER_PULL_TIMEOUT_MS)
 })
