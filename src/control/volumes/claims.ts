@@ -103,11 +103,18 @@ export function findLaterNodeId(
   const holders = otherHolders(store, sourceId ? { ...data, dismissedBranches: [] } : data, name)
   const [later, rival] = holders.filter(({ nodeId, state, version }) => {
     if (isGone(store, nodeId) || !isAtSite(store.get('nodes', nodeId), data.site)) return false
+    if (found !== undefined && predatesMove(data, found, nodeId)) return false
     if (sourceId !== undefined) return nodeId === sourceId && state !== 'leftover'
     const isDescendant = state === 'live' && isNewer(version, own) && includes(version, claimed)
     return isDescendant && trustedIds.includes(nodeId)
   })
   return rival === undefined ? later?.nodeId : undefined
+}
+
+/** Whether `found` describes an earlier copy than the one that moved the data from that node. */
+function predatesMove({ copies = [] }: SlotData, found: VolumeReport, fromId: string): boolean {
+  const left = copies.find(({ nodeId, isLeftover }) => nodeId === fromId && isLeftover)
+  return left !== undefined && isUnchangedCopy(found) && (found.takenMs ?? Infinity) < left.takenMs
 }
 
 /** A copy of a later branch shows that its source has run the slot, before that node reports it. */

@@ -285,6 +285,19 @@ test('a dry run predicts that a drain takes the volume along', async (t) => {
   ])
 })
 
+test('a dry run predicts a drain to a node that has an older copy', async (t) => {
+  const f = await Fixture.start([database({ ...MOVE, ...HOURLY })])
+  await f.wait(2_000)
+  t.deepEqual(f.copies, ['n0'])
+  const node = defined(f.swarm.store.get('nodes', 'n1'), 'n1')
+  const spec = { ...node.spec, Availability: 'drain' } as const
+  const { services } = await predict(
+    f.swarm,
+    updateNode(f.swarm.store, { id: 'n1', version: versionOfSpec(node), spec }),
+  )
+  t.like(services[0]?.changes, [{ action: 'move', to: 'n0', takenAlong: ['db'] }])
+})
+
 test('with move, a task waits for a lost node rather than use what a move has left behind', async (t) => {
   const f = await Fixture.start([database(MOVE)])
   f.swarm.setAvailability('n0', 'pause')
