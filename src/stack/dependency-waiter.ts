@@ -10,11 +10,12 @@ import { nameList } from '../base/wording.ts'
 import type { Dependency } from '../compose/start-order.ts'
 import { CommandError } from '../base/command-error.ts'
 import type { DeployContext } from './deploy-context.ts'
-import { filterQuery, type SwarmApi } from '../client/swarm-api.ts'
+import type { SwarmApi } from '../client/swarm-api.ts'
+import { meetsCondition } from './progress/conditions.ts'
 import { fetchProgress, monitorMs, progressLine } from './progress/progress-state.ts'
 import type { Failure, ServiceProgress } from './progress/progress-state.ts'
 import { ProgressTimeout, ProgressTimeoutError } from './progress/progress-timeout.ts'
-import { hasEnded, hasFailed, isJob, latestTask, slotKey } from '../api/problems/task-history.ts'
+import { hasFailed, isJob, latestTask } from '../api/problems/task-history.ts'
 import {
   EXIT_AWAITING_PROMOTION,
   needsPromotion,
@@ -81,7 +82,7 @@ export class DependencyWaiter {
     const deadlineMs = this.#context.now() + START_TIMEOUT_MS
     for await (const progress of this.#poll(wait)) {
       // A failure is reported at the end of the deployment.
-      if (progress.failure?.isSettled ?? hasStarted(progress)) return
+      if (progress.failure?.isSettled ?? (await this.#meetsCondition(progress, wait))) return
       if (isInterrupted())
         return this.#context.print('Interrupted; no longer waiting for dependencies')
       if (this.#context.now() < deadlineMs) continue
@@ -126,32 +127,8 @@ export class DependencyWaiter {
   }
 
   async #meetsCondition(progress: ServiceProgress, { condition }: Wait): Promise<boolean> {
-    const { service, slots, done, desired } = progress
-    const { Global, GlobalJob } = service.Spec.Mode ?? {}
-    // Zero replicas are the user's choice, whereas a global service merely has no node.
-    if (desired === 0) return !(Global ?? GlobalJob)
-    if (condition === 'service_completed_successfully')
-      return (isJob(service) ? done : await this.#completedSlots(progress)) >= desired
-    if (isJob(service))
-      return done >= desired || slots.some(({ Status }) => Status.State === 'running')
-    // An update that is still in progress may yet be paused or rolled back.
-    return progress.isConverged && done >= desired && this.#isStable(progress)
-  }
-
-  /**
-   * Counts the slots whose last result is a success of the current spec. After a return to an
-   * earlier spec, that spec's old tasks are up to date again, but are not the last of their slots.
-   */
-  async #completedSlots({ service, tasks }: ServiceProgress): Promise<number> {
-    const completed = tasks.filter(({ Status }) => Status.State === 'complete')
-    if (completed.length === 0) return 0
-    const all = await this.#api.tasks(filterQuery({ service: [service.ID] }))
-    const current = new Set(tasks.map(({ ID }) => ID))
-    const results = all
-      .filter((task) => hasEnded(task) || !current.has(task.ID))
-      .toSorted((a, b) => a.Version.Index - b.Version.Index)
-    const lastIds = new Map(results.map((task) => [slotKey(task), task.ID]))
-    return completed.filter((task) => lastIds.get(slotKey(task)) === task.ID).length
+    if (!(await meetsCondition(this.#api, progress, condition))) return false
+    return condition !== 'service_healthy' || isJob(progress.service) || this.#isStable(progress)
   }
 
   /** A service in a crash loop runs now and then, so after a failure its tasks must stay up. */
@@ -178,12 +155,6 @@ export class DependencyWaiter {
     const reason = printableLine(progressLine(progress, this.#context.now()))
     return `Service ${progress.service.Spec.Name} is not ready after ${waitedMs / 1000} s (${reason})`
   }
-}
-
-function hasStarted({ tasks, done, desired }: ServiceProgress): boolean {
-  return (
-    done >= desired || tasks.some(({ Status }) => ['running', 'complete'].includes(Status.State))
-  )
 }
 
 /** Whether a service has failed, and may have no restart attempts left. */
