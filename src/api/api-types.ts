@@ -61,7 +61,10 @@ type Prefetched = { query: { image: string }; response: CatalogueImage['Copies']
 
 declare module '../http/skein-routes.ts' {
   interface SkeinRoutes {
-    /** Report the swarm's health and problems. With `confirm=true`, ask the nodes first. */
+    /**
+     * Report the swarm's health and problems. With `confirm=true`, ask the nodes before reporting
+     * that there are none. With `confirm=always`, ask them in any case.
+     */
     'GET /skein/status': { access: 'read'; query: { confirm?: string }; response: StatusReport }
     /** Stream a summary of the swarm, and then its changes unless `stream=0`. */
     'GET /skein/changes': { access: 'read'; query: { stream?: string }; lines: ChangeFrame }

@@ -126,8 +126,13 @@ export class SwarmApi {
   }
 
   /** Resolves to undefined if the daemon is older than release 0.3.0. */
-  async status(query: { readonly confirm?: string } = {}): Promise<StatusReport | undefined> {
-    return await this.client.request('GET /skein/status', { query }).catch(ignoreStatus(404))
+  async status(
+    query: { readonly confirm?: string } = {},
+    signal?: AbortSignal,
+  ): Promise<StatusReport | undefined> {
+    return await this.client
+      .request('GET /skein/status', { query, signal })
+      .catch(ignoreStatus(404))
   }
 
   images(query: Query = {}): Promise<ImageJson[]> {

@@ -125,6 +125,11 @@ export class NetworkReconciler {
     this.#addressPoll?.cancel()
   }
 
+  /** Tries again to open the ports that failed, which their holder may have freed since. */
+  async retry(): Promise<void> {
+    if (this.#failures.length > 0) await this.#follower.ensure()
+  }
+
   /** Returns the desired servers. */
   servers(): readonly VirtualServer[] {
     return [...this.#derivation.servers.values()]

@@ -59,17 +59,19 @@ function loopProblem(
 
 function problemsOf(store: StoreView, node: Node, workloads: readonly Workload[]): Problem[] {
   const relevant = limitationsOf(node.description)
-    .map((limitation) => ({ ...limitation, names: affected(store, node, limitation, workloads) }))
+    .map((limitation) => ({ ...limitation, users: affected(store, node, limitation, workloads) }))
     .filter(
-      ({ names, isFailure, affects }) => names.length > 0 || (isFailure && affects.length === 0),
+      ({ users, isFailure, affects }) => users.length > 0 || (isFailure && affects.length === 0),
     )
   const groups = Map.groupBy(relevant, ({ isFailure }) => isFailure === true)
   return [...groups].map(([isFailure, all]) => {
     const unexpected = all.filter(({ isExpected }) => isExpected !== true)
     const shown = unexpected.length > 0 ? unexpected : all
-    const reasons = shown.map(({ message, names }) =>
-      names.length === 0 ? message : `${message} (affects ${nameList(names)})`,
-    )
+    const reasons = shown.map(({ message, users }) => {
+      const names = users.map(({ name }) => name).toSorted(byName)
+      return names.length === 0 ? message : `${message} (affects ${nameList(names)})`
+    })
+    const unserved = shown.filter(isPortFailure).flatMap(({ users }) => users)
     return {
       Kind: isFailure ? 'node-degraded' : 'node-limited',
       SubjectID: node.id,
@@ -77,18 +79,29 @@ function problemsOf(store: StoreView, node: Node, workloads: readonly Workload[]
       State: isFailure ? 'error' : 'at risk',
       Reason: reasons.join('; '),
       Advice: [...new Set(shown.map(({ advice }) => advice))].join('; '),
+      ServiceIDs: idsOf(shown.flatMap(({ users }) => users)),
+      ...(unserved.length > 0 && { UnservedServiceIDs: idsOf(unserved) }),
       ...(unexpected.length === 0 && { Intended: true }),
     }
   })
 }
 
-/** Returns the names of the services that a limitation affects. */
+/** Failures that name no services, such as a fault in the data plane, may leave ports working. */
+function isPortFailure({ isFailure, affects, services }: Limitation): boolean {
+  return isFailure === true && services !== undefined && affects.includes('published-ports')
+}
+
+function idsOf(workloads: readonly Workload[]): string[] {
+  return [...new Set(workloads.map(({ id }) => id))]
+}
+
+/** Returns the services that a limitation affects. */
 function affected(
   store: StoreView,
   node: Node,
   limitation: Limitation,
   workloads: readonly Workload[],
-): string[] {
+): Workload[] {
   const candidates = workloads.filter(
     ({ id, ofOwnNodes }) =>
       affectsAny(limitation, ofOwnNodes) && (limitation.services?.includes(id) ?? true),
@@ -98,8 +111,7 @@ function affected(
     .find('tasks', 'nodeId', node.id)
     .filter((task) => shouldRun(task) && !isUnassigned(task) && !isTerminal(task.status.state))
   const present = new Set(tasks.map(({ serviceId }) => serviceId))
-  return candidates
-    .filter(({ id, ofAllNodes }) => present.has(id) || affectsAny(limitation, ofAllNodes))
-    .map(({ name }) => name)
-    .toSorted(byName)
+  return candidates.filter(
+    ({ id, ofAllNodes }) => present.has(id) || affectsAny(limitation, ofAllNodes),
+  )
 }

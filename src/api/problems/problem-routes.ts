@@ -13,9 +13,10 @@ export function problemRoutes(components: ApiComponents): readonly Route[] {
       await standbyView(components).refresh({ isForced: true })
       await loadProblemChecks(components)
       const report = statusReport(components)
-      // Confirm only a healthy result. Waiting for a broken node would delay known problems.
+      // Waiting for a broken node would delay known problems, so that has to be asked for.
       const isHealthy = report.Problems.every(({ Intended }) => Intended === true)
-      if (!isHealthy || !flag(request, 'confirm')) return json(report)
+      const isForced = request.query.get('confirm') === 'always'
+      if (!isForced && !(isHealthy && flag(request, 'confirm'))) return json(report)
       const { controlAvailable } = components.swarm.status()
       const [unconfirmed] = await Promise.all([
         components.confirm?.(request.signal),

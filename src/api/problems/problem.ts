@@ -90,6 +90,10 @@ export interface Problem {
   readonly Starting?: true
   /** Set if the operator has chosen this state. It then fails no check and causes no alert. */
   readonly Intended?: true
+  /** For `node-degraded` and `node-limited`: the services that the problem affects. */
+  readonly ServiceIDs?: readonly string[]
+  /** Those of `ServiceIDs` that have a published port which the node cannot open. */
+  readonly UnservedServiceIDs?: readonly string[]
   /** The site of the node that has the problem, or the only site that the problem concerns. */
   readonly Site?: string
   /** For the problem of a site: the problems that it explains, and replaces in the list. */

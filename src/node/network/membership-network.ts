@@ -241,7 +241,7 @@ export class MembershipNetwork {
   /** Resolves once the replica has been applied, and any failures have been recorded. */
   async settle(signal: AbortSignal): Promise<void> {
     await this.programmed.waitForIndex(this.#components.store.index, { signal })
-    await Promise.all([this.policy?.settle(), this.#resolverRestart.done])
+    await Promise.all([this.#network.retry(), this.policy?.settle(), this.#resolverRestart.done])
     if (!this.#isStopped) this.#report(this.#faults())
   }
 

@@ -6,7 +6,8 @@ const Standbys = fields(
   'Name ServiceID Primary PrimaryState Node NodeID State Reason DataTakenAt DataAgeSeconds',
 )
 
-const PROBLEM = 'Kind SubjectID Subject State Reason Advice Since Starting Intended Site'
+const PROBLEM = `Kind SubjectID Subject State Reason Advice Since Starting Intended Site
+  ServiceIDs UnservedServiceIDs`
 
 export const STATUS = fields('Swarm Leader Nodes Services', {
   Standbys,
