@@ -30,6 +30,8 @@ import { specJson } from './service-spec-json.ts'
 import type { ObjectJson } from '../object-json.ts'
 import { outstandingNodes, outstandingText } from '../../control/state/late-slots.ts'
 import { canaryJson, type CanaryJson } from './canary-json.ts'
+import { stateJson, type StateJson } from './state-json.ts'
+import type { Readiness } from '../../control/state/readiness.ts'
 
 export interface PortJson {
   readonly Protocol: string
@@ -53,6 +55,8 @@ export interface ServiceJson extends ObjectJson {
     readonly VirtualIPs?: ReturnType<typeof virtualAddresses>
   }
   readonly ServiceStatus?: ReturnType<typeof countsJson>
+  /** Present in a list that was requested with `state=true`. */
+  readonly SkeinState?: StateJson | undefined
   readonly UpdateStatus?: ReturnType<typeof updateStatusJson>
   readonly JobStatus?: ReturnType<typeof jobStatusJson>
   /** Present while a restored service waits for its volumes. */
@@ -88,7 +92,11 @@ const IPV6_BITS = 128
 export function serviceJson(
   service: Service,
   store: StoreView,
-  options: { readonly insertDefaults?: boolean; readonly counts?: KnownCounts } = {},
+  options: {
+    readonly insertDefaults?: boolean
+    readonly counts?: KnownCounts | undefined
+    readonly state?: Readiness | undefined
+  } = {},
 ): ServiceJson {
   const { spec } = service
   // Tools such as shepherd compare `Spec` with `PreviousSpec` to learn whether their update changed
@@ -110,6 +118,7 @@ export function serviceJson(
     UpdateStatus: updateStatusJson(service.updateStatus, outstanding?.Message),
     JobStatus: jobStatusJson(service),
     ServiceStatus: countsJson(options.counts),
+    SkeinState: options.state && stateJson(options.state),
     SkeinHold: holdJson(service),
     SkeinCanary: canaryJson(service),
     SkeinOutstanding: outstanding,
@@ -217,7 +226,7 @@ function sitesJson(census: SiteCensus): SitesJson {
 
 function updateStatusJson(status: Service['updateStatus'], note: string | undefined) {
   if (status === undefined) return undefined
-  // Clients read the ID of the failed task from the end of the other states' messages.
+  // Older clients read the ID of the failed task from the end of the other states' messages.
   const hasNote =
     note !== undefined && (status.state === 'updating' || status.state.endsWith('completed'))
   return {

@@ -65,6 +65,8 @@ import { isUnchangedJob, isUnchangedService } from './unchanged-services.ts'
 import { standbyWarnings } from '../../control/volumes/standby-rules.ts'
 import { currentTaskFilter } from '../standbys/standby-view.ts'
 import { canaryWarnings } from '../../control/commands/canary-commands.ts'
+import { serviceState, tasksAt } from '../../control/state/service-state.ts'
+import { shownTasks } from '../../store/specs/standby.ts'
 import { canaryRoutes } from './canary-routes.ts'
 import { assertSiteCountApplies, siteWarnings } from '../../control/commands/site-rules.ts'
 
@@ -91,14 +93,15 @@ async function list(components: ApiComponents, request: ApiRequest): Promise<Rep
   const filters = Filters.parse(request.query, SERVICE_FILTERS)
   filters.requireOneOf('mode', ['replicated', 'global', 'replicated-job', 'global-job'])
   const shown = await currentTaskFilter(components)
-  const withStatus = flag(request, 'status')
+  const [withStatus, withState] = [flag(request, 'status'), flag(request, 'state')]
   const services = store.list('services').filter((service) => matches(service, filters))
+  const stateOf = (service: Service) =>
+    serviceState(store, service, undefined, shownTasks(tasksAt(store, service), shown))
   return await jsonList(services, (service) =>
-    serviceJson(
-      service,
-      store,
-      withStatus ? { counts: knownCounts(components.swarm, store, service, shown) } : {},
-    ),
+    serviceJson(service, store, {
+      counts: withStatus ? knownCounts(components.swarm, store, service, shown) : undefined,
+      state: withState ? stateOf(service) : undefined,
+    }),
   )
 }
 

@@ -1,7 +1,5 @@
 /** The `/tasks*` routes. The docker CLI's progress display uses the `_up-to-date` filter. */
-import { isDirty } from '../../control/state/outdated-tasks.ts'
-import { isJob, iterationOf } from '../../control/model/service-mode.ts'
-import type { Service } from '../../store/tables/services.ts'
+import { isUpToDate } from '../../control/state/outdated-tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { taskFetches } from './task-fetches.ts'
@@ -115,12 +113,4 @@ function matches(store: StoreView, task: Task, filters: Filters): boolean {
       return value !== 'true' || (service !== undefined && isUpToDate(store, service, task))
     })
   )
-}
-
-/**
- * Reports whether the task matches its service's spec. Scaling alone does not make a task outdated.
- */
-function isUpToDate(store: StoreView, service: Service, task: Task): boolean {
-  if (isJob(service.spec)) return task.jobIteration === iterationOf(service)
-  return !isDirty(store, service, task)
 }

@@ -15,6 +15,8 @@ import { belongsToUpdate } from '../state/outdated-tasks.ts'
 import type { ServiceContext, UpdateProgress } from '../plan/service-work.ts'
 import { type UpdateSettings, isRollingBack, withUpdateStatus } from '../model/update-settings.ts'
 
+const FAILURE = 'failure or early termination of'
+
 /** The state needed to judge the slots of one service against one state of the plan. */
 export interface UpdateContext extends ServiceContext {
   readonly settings: UpdateSettings
@@ -25,7 +27,7 @@ export interface UpdateContext extends ServiceContext {
 export function maybeEndCanaryPhase(context: UpdateContext, update: UpdateProgress): boolean {
   const [failedId] = update.failedIds
   if (failedId === undefined) return maybePromote(context, [...update.canaries.values()])
-  rollBack(context.plan, context.service, `failure or early termination of canary task ${failedId}`)
+  rollBack(context.plan, context.service, 'canary task', failedId)
   return true
 }
 
@@ -39,22 +41,32 @@ export function maybeFail(
   const [first] = failedIds
   if (first === undefined || failedIds.length / update.slots.size <= settings.maxFailureRatio)
     return false
-  const reason = `failure or early termination of task ${first}`
   const isRollback = isRollingBack(service)
   if (!isRollback && settings.failureAction === 'rollback' && service.previousSpec !== undefined) {
-    rollBack(plan, service, reason)
+    rollBack(plan, service, 'task', first)
     return true
   }
   const state = isRollback ? 'rollback_paused' : 'paused'
-  const message = `${isRollback ? 'rollback' : 'update'} paused due to ${reason}`
-  plan.maybePut('services', withUpdateStatus(service, plan.context.at, { state, message }))
+  const message = `${isRollback ? 'rollback' : 'update'} paused due to ${FAILURE} task ${first}`
+  const status = { state, message, taskId: first } as const
+  plan.maybePut('services', withUpdateStatus(service, plan.context.at, status))
   return true
 }
 
-function rollBack(plan: Plan, { canary: _canary, ...service }: Service, reason: string): void {
+function rollBack(
+  plan: Plan,
+  { canary: _canary, ...service }: Service,
+  noun: 'task' | 'canary task',
+  taskId: string,
+): void {
   const { spec: current, previousSpec: previous = current } = service
-  const message = `update rolled back due to ${reason}`
-  const updateStatus = { state: 'rollback_started', startedAt: plan.context.at, message } as const
+  const message = `update rolled back due to ${FAILURE} ${noun} ${taskId}`
+  const updateStatus = {
+    state: 'rollback_started',
+    startedAt: plan.context.at,
+    message,
+    taskId,
+  } as const
   const spec = rollbackSpec(plan.store, { current, previous })
   const updatedFrom = service.previousSpecVersion ?? 0
   plan.maybePut('services', { ...service, spec, updateStatus, updatedFrom })

@@ -124,5 +124,10 @@ function pausedBy({ plan, service }: ServiceContext, failed: Task): Service {
     `late ${isRollback ? 'rollback' : 'update'} of node ${hostnameOf(plan, failed.nodeId)} ` +
     `paused due to failure or early termination of task ${failed.id}`
   const state = isRollback ? 'rollback_paused' : 'paused'
-  return withUpdateStatus(service, plan.context.at, { state, message, isLate: true })
+  return withUpdateStatus(service, plan.context.at, {
+    state,
+    message,
+    taskId: failed.id,
+    isLate: true,
+  })
 }

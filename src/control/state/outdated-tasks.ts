@@ -6,6 +6,7 @@ import { compareTaskStates, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import { meetsPlacement } from '../model/constraints.ts'
+import { isJob, iterationOf } from '../model/service-mode.ts'
 import { isUnassigned } from '../model/task-state.ts'
 import { hasSameContract } from '../model/task-contract.ts'
 import { isSameTemplate } from '../model/task-template.ts'
@@ -19,6 +20,12 @@ export function isDirty(store: Pick<StoreView, 'get'>, service: Service, task: T
   if (isSameTemplate(task.spec, template)) return isPullingWithOldCredentials(task, template)
   if (!isSameTemplate(withoutPlacement(task.spec), withoutPlacement(template))) return true
   return isUnassigned(task) || !meetsPlacement(template, store.get('nodes', task.nodeId))
+}
+
+/** Whether the task has its service's spec or, in a job, belongs to the current run. */
+export function isUpToDate(store: Pick<StoreView, 'get'>, service: Service, task: Task): boolean {
+  if (isJob(service.spec)) return task.jobIteration === iterationOf(service)
+  return !isDirty(store, service, task)
 }
 
 /**

@@ -13,16 +13,15 @@ import {
 } from '../../store/specs/job-dependencies.ts'
 import { isPerSite } from '../../store/specs/site-replicas.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { slotKey, type Task } from '../../store/tables/tasks.ts'
+import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { serviceOnNode } from '../model/canaries.ts'
 import { STATUS_NAMES_MAX, namedList } from '../model/messages.ts'
-import { isLost } from '../model/node-condition.ts'
 import { isDirty } from './outdated-tasks.ts'
 import { isJob, iterationOf } from '../model/service-mode.ts'
 import { isSameTemplate } from '../model/task-template.ts'
 import { shouldRun, withoutStandbys } from '../model/task-state.ts'
-import { siteOfSlot, slotsAt } from '../model/site-slots.ts'
+import { siteOfSlot } from '../model/site-slots.ts'
+import { serviceState, tasksAt } from './service-state.ts'
 import { siteState, countOf, siteCensus } from './site-state.ts'
 
 export function awaitsDependency(store: StoreView, service: Service, slot: number): boolean {
@@ -38,7 +37,8 @@ export function unmetDependency(
 ): { readonly name: string; readonly problem: string } | undefined {
   const dependencies = jobDependencies(service.spec.Labels)
   if (dependencies.length === 0 || service.scheduleStatus !== undefined) return undefined
-  if (tasksAt(store, service, site).some((task) => endsWait(store, service, task))) return undefined
+  const tasks = withoutStandbys(tasksAt(store, service, site))
+  if (tasks.some((task) => endsWait(store, service, task))) return undefined
   for (const dependency of dependencies) {
     const problem = problemOf(store, dependency, site)
     if (problem !== undefined) return { name: dependency.name, problem }
@@ -74,12 +74,6 @@ export function dependencyWaits(
   })
 }
 
-function tasksAt(store: StoreView, service: Service, site: string): Task[] {
-  return slotsAt(store, service, site).flatMap((slot) =>
-    withoutStandbys(store.find('tasks', 'slot', slotKey({ serviceId: service.id, slot }))),
-  )
-}
-
 /** Whether the task shows that its site has the current spec, or the one being rolled back. */
 function endsWait(store: StoreView, service: Service, task: Task): boolean {
   const { spec, previousSpec = spec, specVersion, updateStatus } = service
@@ -106,21 +100,7 @@ function problemOf(
   if (!isPerSite(store, spec) || siteState(store, service, site) === 'absent') return undefined
   // Neither kind of job has a run that the site could wait for.
   if (scheduleStatus !== undefined || jobStatus?.restored !== undefined) return undefined
-  const tasks = tasksAt(store, service, site).filter((task) =>
-    isJob(spec)
-      ? task.jobIteration === iterationOf(service)
-      : !isDirty(store, serviceOnNode(service, store.get('nodes', task.nodeId)), task),
-  )
-  const completed = tasks.filter(({ status }) => status.state === 'complete')
-  // A server that exited with status 0 and is being restarted is not ready.
-  const mayBeDone = mustComplete || isJob(spec) || !tasks.some(shouldRun)
-  if (mayBeDone && new Set(completed.map(({ slot }) => slot)).size >= countOf(spec))
-    return undefined
-  if (mustComplete) return 'has not completed'
-  return tasks.some((task) => isHealthy(store, task)) ? undefined : 'is not ready'
-}
-
-function isHealthy(store: StoreView, task: Task): boolean {
-  const { state, health } = task.status
-  return state === 'running' && health !== 'unhealthy' && shouldRun(task) && !isLost(store, task)
+  const { isCompleted, isFinished, running } = serviceState(store, service, site)
+  if (mustComplete) return isCompleted ? undefined : 'has not completed'
+  return isFinished || running > 0 ? undefined : 'is not ready'
 }

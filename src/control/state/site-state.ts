@@ -15,10 +15,10 @@ import type { StoreView } from '../../store/view.ts'
 import { meetsPlacement } from '../model/constraints.ts'
 import { STATUS_NAMES_MAX, namedList } from '../model/messages.ts'
 import { isUsable } from '../model/node-condition.ts'
-import { isJob, iterationOf, jobSize, replicasOf } from '../model/service-mode.ts'
+import { isJob, jobSize, replicasOf } from '../model/service-mode.ts'
 import { nodesAt, siteOfSlot, type SiteView, slotsAt } from '../model/site-slots.ts'
 import { serviceOnNode } from '../model/canaries.ts'
-import { isDirty } from './outdated-tasks.ts'
+import { isUpToDate } from './outdated-tasks.ts'
 import { hasCompleted } from './slots.ts'
 
 /**
@@ -82,12 +82,9 @@ export function siteCensus(store: StoreView, service: Service): SiteCensus | und
 /** Clients count a slot that has finished as done, wherever it is. */
 function completionsAt(store: StoreView, service: Service, sites: readonly string[]): number {
   if (sites.length === 0) return 0
-  const completed = store.find('tasks', 'serviceId', service.id).filter((task) => {
-    if (!hasCompleted(task)) return false
-    return isJob(service.spec)
-      ? task.jobIteration === iterationOf(service)
-      : !isDirty(store, service, task)
-  })
+  const completed = store
+    .find('tasks', 'serviceId', service.id)
+    .filter((task) => hasCompleted(task) && isUpToDate(store, service, task))
   const slots = new Set(sites.flatMap((site) => slotsAt(store, service, site)))
   return slots.intersection(new Set(completed.map(({ slot }) => slot))).size
 }

@@ -6,25 +6,19 @@ import type { ClockAndLog } from '../../base/components.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { nameList, pluralise } from '../../base/wording.ts'
-import { serviceCounts } from '../../control/commands/commands.ts'
-import { isLost } from '../../control/model/node-condition.ts'
-import { slotKeyOf } from '../../control/model/slot-index.ts'
-import { isDirty } from '../../control/state/outdated-tasks.ts'
-import { isGlobal, isJob, replicasOf, completedCount } from '../../control/model/service-mode.ts'
-import { slotsAt } from '../../control/model/site-slots.ts'
-import { siteState, countOf, siteCensus, totalCount } from '../../control/state/site-state.ts'
-import { byAge, shouldRun } from '../../control/model/task-state.ts'
+import { isJob, replicasOf } from '../../control/model/service-mode.ts'
+import { serviceState } from '../../control/state/service-state.ts'
+import { siteState, siteCensus } from '../../control/state/site-state.ts'
 import { features } from '../../store/features.ts'
 import { jobDependencies, type JobDependency } from '../../store/specs/job-dependencies.ts'
 import { isPerSite } from '../../store/specs/site-replicas.ts'
-import { shownTasks } from '../../store/specs/standby.ts'
 import {
   activeRun,
   type OmittedSites,
   type ScheduleStatus,
 } from '../../store/tables/schedule-status.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { isTerminal, type Task } from '../../store/tables/tasks.ts'
+import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 
 /** Other jobs are not planned while the leader waits for an answer. */
@@ -114,14 +108,12 @@ async function problemOf(
   if (replicasOf(service.spec) === 0) return undefined
   // A site at which the dependency does not run relies on the other sites.
   const site = jobSite && siteState(store, service, jobSite) !== 'absent' ? jobSite : undefined
-  const all = shownTasks(tasksAt(store, service, site))
-  // A server that exited with status 0 and is being restarted is not ready.
-  const mayBeDone = mustComplete || isJob(service.spec) || !all.some(shouldRun)
-  if (mayBeDone && hasCompleted(store, service, site)) return undefined
+  const { desired, isCompleted, isFinished, serving } = serviceState(store, service, site)
+  // A service that has no site to run at has not done its work.
+  const hasWork = desired > 0 || isJob(service.spec)
+  if (hasWork && (mustComplete ? isCompleted : isFinished)) return undefined
   if (mustComplete) return 'has not completed'
-  const tasks = all
-    .filter((task) => task.status.state === 'running' && shouldRun(task) && !isLost(store, task))
-    .slice(0, ASKED_TASKS_MAX)
+  const tasks = serving.slice(0, ASKED_TASKS_MAX)
   const answers = await Promise.all(tasks.map((task) => isConfirmed(components, task)))
   return answers.includes(true) ? undefined : 'is not ready'
 }
@@ -130,30 +122,6 @@ async function problemOf(
 function hasRunDue(status: ScheduleStatus, dueMs: number): boolean {
   const times = [activeRun(status)?.scheduledMs, status.queuedMs, status.nextMs]
   return times.some((timeMs) => timeMs !== undefined && timeMs <= dueMs)
-}
-
-function tasksAt(store: StoreView, service: Service, site: string | undefined): readonly Task[] {
-  const tasks = store.find('tasks', 'serviceId', service.id)
-  if (site === undefined) return tasks
-  const slots = slotsAt(store, service, site)
-  return tasks.filter(({ slot }) => slots.includes(slot))
-}
-
-function hasCompleted(store: StoreView, service: Service, site: string | undefined): boolean {
-  const { spec } = service
-  const tasks = tasksAt(store, service, site).toSorted(byAge)
-  if (site !== undefined && isJob(spec)) return completedCount(service, tasks) >= countOf(spec)
-  const { completedTasks, desiredTasks } = serviceCounts(store, service)
-  if (isJob(spec))
-    return isGlobal(spec)
-      ? completedTasks > 0 && desiredTasks === 0
-      : completedTasks >= totalCount(store, service)
-  const results = tasks.filter((task) => isTerminal(task.status.state))
-  const latest = [...new Map(results.map((task) => [slotKeyOf(task), task])).values()]
-  const finished = latest.filter(
-    (task) => task.status.state === 'complete' && !isDirty(store, service, task),
-  )
-  return finished.length >= Math.max(1, site === undefined ? desiredTasks : countOf(spec))
 }
 
 async function isConfirmed(

@@ -140,6 +140,8 @@ export interface Service extends StoredObject {
     readonly completedAt?: string
     /** Set if only the slots that missed the update are paused. Requires `returningNodes`. */
     readonly isLate?: true
+    /** The task whose failure paused or undid the update. Older leaders do not record it. */
+    readonly taskId?: string
     readonly message: string
   }
 }
