@@ -66,7 +66,8 @@ export function requireWriter(
   }
 }
 
-function managerContext(components: ManagerComponents): SwarmContext {
+/** For writes that record a result, which no user has chosen. @throws as {@link requireManager} */
+export function managerContext(components: ManagerComponents): SwarmContext {
   const context = components.context()
   const { failure, controlAvailable } = components.swarm.status()
   if (failure !== undefined) throw failure

@@ -58,7 +58,7 @@ export function findJobs(store: StoreView, fromNodeId: string, wallMs: number): 
 }
 
 /** Whether the slot has a schedule, is in use, has its data, and is not about to run elsewhere. */
-function wantsCopies(data: SlotDataView): boolean {
+export function wantsCopies(data: SlotDataView): boolean {
   const { service, current, record } = data
   if (dataPolicy(service.spec).copySchedule === undefined || !hasPersistentMounts(service))
     return false

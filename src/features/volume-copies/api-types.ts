@@ -17,6 +17,14 @@ declare module '../../http/skein-routes.ts' {
       }
       lines: CopyLineJson
     }
+    /**
+     * Update a service's standbys and scheduled copies now, and wait for the copies. `Failures`
+     * describes those that have made no progress for a minute.
+     */
+    'POST /skein/services/{id}/refresh-copies': {
+      access: 'change'
+      response: { readonly Failures: readonly string[] }
+    }
     /** Accept the volumes that a service's tasks use after moving to other nodes. */
     'POST /skein/services/{id}/accept-volumes': { access: 'change' }
     /**

@@ -1,4 +1,4 @@
-/** The routes with which an operator decides what data a service continues with. */
+/** The routes that decide what data a service continues with, now or after a failover. */
 import * as z from 'zod'
 import { delay } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -12,9 +12,9 @@ import {
 import { requiredFormat } from '../../store/features.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
-import { requireWriter } from '../../api/access/manager.ts'
+import { managerContext, requireWriter } from '../../api/access/manager.ts'
 import { decode } from '../../http/decode.ts'
-import { empty, type EmptyReply } from '../../http/reply.ts'
+import { empty, json, type EmptyReply } from '../../http/reply.ts'
 import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
 import { findNode, findService } from '../../api/lookup.ts'
@@ -39,6 +39,13 @@ export function volumeChoiceRoutes(components: ApiComponents & CopierComponents)
     skeinRoute('POST /skein/services/{id}/choose-volumes', 'change', (request) =>
       choose(components, request),
     ),
+    skeinRoute('POST /skein/services/{id}/refresh-copies', 'change', async (request) => {
+      const { refreshCopies } = await import('./copy-refresh.ts')
+      const { store, proposer } = managerContext(components)
+      const service = findService(store, parameter(request, 'id'))
+      const sources = { ...components, store, proposer }
+      return json({ Failures: await refreshCopies(sources, service, request.signal) })
+    }),
   ]
 }
 

@@ -9,7 +9,14 @@ import type { SwarmMember } from '../../cluster/member.ts'
 import { VolumePauses } from '../../containers/volume-pauses.ts'
 import { lazyChannel } from '../../image/peers/channel.ts'
 import type { NodeCopies } from './node-copies.ts'
-import { CHECK_STREAM, COPY_METHOD, PACK_METHOD, PAIR_METHOD, unknownPairError } from './methods.ts'
+import {
+  CHECK_STREAM,
+  COPY_METHOD,
+  PACK_METHOD,
+  PAIR_METHOD,
+  REFRESH_METHOD,
+  unknownPairError,
+} from './methods.ts'
 import type { PairCopier } from './pairs/pair-copier.ts'
 import type { Feature, FeatureNode } from '../../daemon/feature.ts'
 
@@ -25,10 +32,10 @@ export const volumeCopies: Feature<CopierComponents> = {
       load: async () => (await import('./choice-routes.ts')).volumeChoiceRoutes,
     },
   ],
-  open: async (node) => ({ components: { volumeCopier: await openVolumeCopies(node) } }),
+  open: async (node) => ({ components: await openVolumeCopies(node) }),
 }
 
-async function openVolumeCopies(node: FeatureNode): Promise<VolumeCopier> {
+async function openVolumeCopies(node: FeatureNode): Promise<CopierComponents> {
   const { base, started, engine, api, whileMember } = node
   const { volumes, imagePeers } = engine
   const member = whileMember((current) => current)
@@ -46,7 +53,7 @@ async function openVolumeCopies(node: FeatureNode): Promise<VolumeCopier> {
   })
   started.defer(async () => await (await copies.peek())?.[Symbol.asyncDispose]())
   whileMember((current, running) => serveCopies(current, running, copies))
-  servePairs(node, copies)
+  const askPrimary = servePairs(node, copies)
   // The data of an interrupted copy must expire even if no other copy follows.
   if ((await volumes.copies.incomingVolumes()).length > 0) await copies.get()
 
@@ -73,7 +80,7 @@ async function openVolumeCopies(node: FeatureNode): Promise<VolumeCopier> {
     const sources = { transfers: { ...lazy, checks }, emptyPlan: () => leadership.emptyPlan() }
     running.use(loops.add(transferLoop({ ...base, ...sources, store, proposer })))
   })
-  return lazy
+  return { volumeCopier: lazy, askPrimary }
 }
 
 function serveCopies(
@@ -91,7 +98,7 @@ function serveCopies(
   )
 }
 
-function servePairs(node: FeatureNode, copies: Lazy<NodeCopies>): void {
+function servePairs(node: FeatureNode, copies: Lazy<NodeCopies>): CopierComponents['askPrimary'] {
   const {
     base,
     engine: { volumes },
@@ -111,13 +118,20 @@ function servePairs(node: FeatureNode, copies: Lazy<NodeCopies>): void {
       return opened
     },
   }))
-  node.whileMember(({ mesh }, running) => {
+  const copier = (): PairCopier => {
+    if (opened === undefined) throw unknownPairError()
+    return opened
+  }
+  const member = node.whileMember((current, running) => {
     running.defer(() => void (opened = undefined))
-    mesh.handle(PAIR_METHOD, async (...request) => {
-      if (opened === undefined) throw unknownPairError()
-      return await opened.onRequest(...request)
-    })
+    current.mesh.handle(PAIR_METHOD, (...request) => copier().onRequest(...request))
+    current.mesh.handle(REFRESH_METHOD, ({ pairId, sinceMs }) => copier().refresh(pairId, sinceMs))
+    return current
   })
+  return async ({ id: pairId, primaryNodeId }, sinceMs, signal) =>
+    primaryNodeId === member().nodeId
+      ? copier().refresh(pairId, sinceMs)
+      : await member().mesh.request(primaryNodeId, REFRESH_METHOD, { pairId, sinceMs }, { signal })
 }
 
 /** Serves other managers' checks, and returns the client for this node's own. */

@@ -1,5 +1,7 @@
 /** Copying volumes between nodes. Any manager can ask for a copy between any two nodes. */
+import type { Pair } from '../../store/specs/standby.ts'
 import type { VolumeVersion } from '../../store/specs/volume-version.ts'
+import type { RefreshStatus } from './methods.ts'
 
 export interface CopyRequest {
   /** All of these volumes are copied as they were at the same moment. */
@@ -67,4 +69,10 @@ export interface VolumeCopier {
 
 export interface CopierComponents {
   readonly volumeCopier: VolumeCopier
+  /** Calls `volume.refresh` on the pair's primary, which may be this node. */
+  readonly askPrimary: (
+    pair: Pair,
+    sinceMs: number | undefined,
+    signal: AbortSignal,
+  ) => Promise<RefreshStatus>
 }

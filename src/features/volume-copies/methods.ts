@@ -5,7 +5,13 @@
  */
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
-import { meshMethod, meshStream, unboundedList } from '../../base/mesh-method.ts'
+import {
+  absentOr,
+  meshMethod,
+  meshStream,
+  unboundedList,
+  type ResponseOf,
+} from '../../base/mesh-method.ts'
 import { isDigest, type Digest } from '../../image/oci/digest.ts'
 import { VOLUME_NAME } from '../../store/specs/local-volume.ts'
 import {
@@ -145,6 +151,28 @@ export const PAIR_METHOD = meshMethod({
   /** It depends on the request, so the primary decodes it with `messages.ts`. */
   response: () => z.unknown(),
 })
+
+/** Asks a primary for a copy to its standby. The manager repeats it until the copy is made. */
+export const REFRESH_METHOD = meshMethod({
+  name: 'volume.refresh',
+  callers: 'managers',
+  /** `sinceMs` is from the first response: the time of that request on the primary's clock. */
+  request: () => z.object({ pairId: id(), sinceMs: absentOr(z.number()) }),
+  response: () =>
+    z.object({
+      sinceMs: z.number(),
+      isCopied: z.boolean(),
+      progress: absentOr(
+        z.object({
+          phase: z.enum(['snapshot', 'transfer', 'install']),
+          doneBytes: count(),
+          totalBytes: count(),
+        }),
+      ),
+    }),
+})
+
+export type RefreshStatus = ResponseOf<typeof REFRESH_METHOD>
 
 export function unknownPairError(): SwarmError {
   return new SwarmError('UNAVAILABLE', 'it has not heard of this standby yet')

@@ -11,7 +11,7 @@ import type { Loops } from '../../../store/loops/loop.ts'
 import { slotKey, type Task } from '../../../store/tables/tasks.ts'
 import type { PairGuard, PairVerdict } from '../../../volumes/pair-guard.ts'
 import type { PairRequest } from '../messages.ts'
-import { unknownPairError } from '../methods.ts'
+import { unknownPairError, type RefreshStatus } from '../methods.ts'
 import type { PairComponents } from './pair-data.ts'
 import { PairRecords } from './pair-records.ts'
 import { PairVolumes, waitFor } from './pair-volumes.ts'
@@ -55,11 +55,17 @@ export class PairCopier implements PairCopies, PairGuard {
 
   /** @throws PERMISSION_DENIED unless `from` is the partner; UNAVAILABLE, FAILED_PRECONDITION */
   async onRequest(request: PairRequest, from: string): Promise<unknown> {
-    const pair = this.#follow().find(({ data }) => data.local.pair.id === request.pairId)
-    if (pair === undefined) throw unknownPairError()
+    const pair = this.#find(request.pairId)
     if (pair.data.local.partnerNodeId !== from)
       throw new SwarmError('PERMISSION_DENIED', `node ${from} is not in this pair`)
     return await pair.onRequest(request)
+  }
+
+  /** See `REFRESH_METHOD`. @throws UNAVAILABLE, FAILED_PRECONDITION */
+  refresh(pairId: string, sinceMs?: number): RefreshStatus {
+    const nowMs = this.#components.clock.monotonicMs()
+    // The clock starts again when the daemon does.
+    return this.#find(pairId).refresh(Math.min(nowMs, sinceMs ?? nowMs))
   }
 
   async beforeStart(task: Task, names: readonly string[]): Promise<PairVerdict | undefined> {
@@ -84,6 +90,12 @@ export class PairCopier implements PairCopies, PairGuard {
     for (const pair of this.#pairs.values()) await pair[Symbol.asyncDispose]()
     await Promise.all(this.#dissolving)
     this.#components.volumes.pairs = undefined
+  }
+
+  #find(pairId: string): PairVolumes {
+    const pair = this.#follow().find(({ data }) => data.local.pair.id === pairId)
+    if (pair === undefined) throw unknownPairError()
+    return pair
   }
 
   /** Brings the pairs up to date, and returns them. */

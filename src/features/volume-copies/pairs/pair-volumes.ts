@@ -5,6 +5,7 @@ import { hostnameOf } from '../../../control/volumes/move-text.ts'
 import type { LoopHandle, Loops } from '../../../store/loops/loop.ts'
 import type { PairGuard, PairVerdict } from '../../../volumes/pair-guard.ts'
 import type { PairRequest } from '../messages.ts'
+import type { RefreshStatus } from '../methods.ts'
 import { restoreKeptBranch } from './kept-branch.ts'
 import { PairData, type PairComponents } from './pair-data.ts'
 import { PrimarySide } from './primary-side.ts'
@@ -51,6 +52,12 @@ export class PairVolumes implements AsyncDisposable {
     if (body.type !== 'ask') throw new SwarmError('PERMISSION_DENIED', 'it is the primary')
     this.#loop.wake()
     return null
+  }
+
+  refresh(sinceMs: number): RefreshStatus {
+    if (this.#side instanceof StandbySide)
+      throw new SwarmError('UNAVAILABLE', 'the standby has taken over')
+    return this.#side.refresh(sinceMs, () => this.#loop.wake())
   }
 
   /** Checks the volumes for one of the pair's own tasks. The caller holds them exclusively. */

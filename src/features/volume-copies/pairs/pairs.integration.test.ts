@@ -39,6 +39,20 @@ test('the primary copies at each interval, and a copy stays current through a re
   t.deepEqual([b.copy.state, rows('b/db')], ['current', '12'])
 })
 
+test('a manager gets a copy that began after its request, or the reason why not', async (t) => {
+  const { pair, a, b, disks, rows } = await setUp(t)
+  disks.write('a/db/rows', '12')
+  const { sinceMs, isCopied } = a.refresh()
+  t.false(isCopied)
+  await until(() => a.refresh(sinceMs).isCopied)
+  await pair.settled()
+  t.deepEqual([rows('b/db'), disks.pauses], ['12', 2])
+
+  t.throws(() => b.refresh(), { code: 'UNAVAILABLE' })
+  pair.disconnect()
+  t.throws(() => a.refresh(), { message: /does not answer/ })
+})
+
 test('an unchanged volume is confirmed without a pause or a write', async (t) => {
   const { pair, b, disks } = await setUp(t)
   const stamps = (): unknown[] =>

@@ -7,9 +7,11 @@ import { hostnameOf } from '../../../control/volumes/move-text.ts'
 import { formatVolumes } from '../../../control/model/task-volumes.ts'
 import type { RequestOptions } from '../../../mesh/interfaces.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
+import type { CopyProgress } from '../interfaces.ts'
 import { MeshCopier } from '../mesh-copier.ts'
 import { decodeMessage, type Message, type PairRequest } from '../messages.ts'
-import { ERROR_LENGTH_MAX, PAIR_METHOD, VOLUMES_MAX, type PairVolume } from '../methods.ts'
+import { ERROR_LENGTH_MAX, PAIR_METHOD, VOLUMES_MAX } from '../methods.ts'
+import type { PairVolume, RefreshStatus } from '../methods.ts'
 import type { PairComponents, PairData } from './pair-data.ts'
 import { PairSource } from './pair-source.ts'
 
@@ -47,6 +49,11 @@ export class PrimarySide {
   #finalCopy: { isPending: boolean } | undefined
   /** Summarises the inputs that call for another pass. */
   #situation = ''
+  /** When the last pass began, and the last one that made a copy. Both times are monotonic. */
+  #passMs = -Infinity
+  #copiedMs = -Infinity
+  /** Set during a pass. */
+  #progress: CopyProgress | undefined
 
   constructor(components: PairComponents, data: PairData) {
     this.#components = components
@@ -68,6 +75,23 @@ export class PrimarySide {
     const [keptAs, isCopying] = [this.#standby?.keptAs, this.#finalCopy?.isPending]
     const progress = { newlyKept: this.#newlyKept, snapshots: this.#snapshots, granted, isCopying }
     return { state, takenMs, error: this.#error ?? error, keptAs, ...progress }
+  }
+
+  /** Describes the first copy that begins after `sinceMs`. @throws FAILED_PRECONDITION */
+  refresh(sinceMs: number, requestPass: () => void): RefreshStatus {
+    const { partner, partnerNodeId } = this.#data.local
+    const fixed = this.#data.fixedState()
+    if (this.#copiedMs >= sinceMs || fixed?.state === 'unneeded') return { sinceMs, isCopied: true }
+    if (partner === undefined) {
+      const hostname = hostnameOf(this.#components.store, partnerNodeId)
+      throw preconditionError(`node ${hostname} does not answer`)
+    }
+    if (fixed !== undefined || this.#writer === undefined)
+      throw preconditionError(fixed?.error ?? "the primary's task has not become healthy")
+    if (this.#passMs < sinceMs) requestPass()
+    else if (this.#error !== undefined && this.#progress === undefined)
+      throw preconditionError(this.#error)
+    return { sinceMs, isCopied: false, progress: this.#progress }
   }
 
   /** Returns whether a pass is needed. */
@@ -105,6 +129,8 @@ export class PrimarySide {
     const [startMs, intervalMs] = [clock.monotonicMs(), this.#data.policy.standbyIntervalMs]
     const { signal } = (this.#attempt = new AbortController())
     const finalCopy = this.#finalCopy
+    this.#passMs = startMs
+    this.#progress = { phase: 'snapshot', doneBytes: 0, totalBytes: 0 }
     try {
       if (this.#data.fixedState() === undefined) await this.#maybeCopy(signal)
       // However slow the copies are, the task gets some time without one.
@@ -116,6 +142,8 @@ export class PrimarySide {
       if (finalCopy !== undefined) finalCopy.isPending = false
       await this.#report(error, signal)
       return retryMs
+    } finally {
+      this.#progress = undefined
     }
   }
 
@@ -146,6 +174,7 @@ export class PrimarySide {
     if (request === undefined ? verdict !== 'run' : request === this.#granted) return
     await this.#update(writer, signal)
     signal.throwIfAborted()
+    this.#copiedMs = this.#passMs
     this.#granted = request
     if (finalCopy !== undefined) finalCopy.isPending = false
     this.#error = undefined
@@ -207,7 +236,11 @@ export class PrimarySide {
     const containers = isUnused ? 'stopped' : 'pause'
     const { versions, manifests, ageMs, keptAs } = await copier.copy(
       { volumes: names, fromNodeId: nodeId, toNodeId: partnerNodeId, existing: 'keep', containers },
-      { signal, afterSnapshot: () => this.#afterSnapshot() },
+      {
+        signal,
+        onProgress: (progress) => void (this.#progress = progress),
+        afterSnapshot: () => this.#afterSnapshot(),
+      },
     )
     if (keptAs.length > 0) log.warn({ pair: pair.id, keptAs }, 'the standby has kept diverged data')
     this.#newlyKept = [...this.#newlyKept, ...keptAs].slice(-VOLUMES_MAX)

@@ -18,7 +18,7 @@ import * as fixtures from '../../../store/testing/fixtures.ts'
 import { testLoops } from '../../../store/testing/loops.ts'
 import type { VolumeStore } from '../../../volumes/volume-store.ts'
 import type { PairRequest } from '../messages.ts'
-import { PAIR_METHOD } from '../methods.ts'
+import { PAIR_METHOD, type RefreshStatus } from '../methods.ts'
 import { PairCopier } from '../pairs/pair-copier.ts'
 import { CopyNodes } from './copy-nodes.ts'
 
@@ -156,6 +156,10 @@ export class PairNode {
 
   get copy(): PairCopy {
     return defined(this.#copier, 'the copier').copyOf(this.local)
+  }
+
+  refresh(sinceMs?: number): RefreshStatus {
+    return defined(this.#copier, 'the copier').refresh(PAIR.id, sinceMs)
   }
 
   set(fields: Partial<LocalPair>): void {
