@@ -3,6 +3,7 @@
  * CLI can pass the responses of an older daemon, which has no `/skein/status`, to the same code.
  * The daemon builds the facts from its store, and adds the fields that are marked "daemon only".
  */
+import type { ServiceState } from '../../control/state/service-state.ts'
 import type { NodeSpec, ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { DrainJson } from '../nodes/drain-json.ts'
 import type { ServiceJson } from '../services/service-json.ts'
@@ -47,7 +48,10 @@ export interface NodeFacts {
   readonly identityProblem?: string | undefined
 }
 
-export interface ServiceFacts extends Pick<ServiceJson, 'SkeinHold' | 'SkeinSchedule'> {
+export interface ServiceFacts extends Pick<
+  ServiceJson,
+  'SkeinHold' | 'SkeinSchedule' | 'SkeinRebalance'
+> {
   readonly ID: string
   readonly UpdatedAt?: string
   readonly Spec: ServiceSpec
@@ -59,7 +63,8 @@ export interface ServiceFacts extends Pick<ServiceJson, 'SkeinHold' | 'SkeinSche
     | { readonly State: string; readonly Message: string; readonly StartedAt?: string }
     | undefined
   readonly JobStatus?: { readonly JobIteration: { readonly Index?: number } } | undefined
-  readonly SkeinRebalance?: { readonly State: string; readonly Message: string } | undefined
+  /** Daemon only. It examines every task, so it is called only if something has gone wrong. */
+  readonly state?: () => ServiceState
   /** Daemon only: whether the swarm, and not a user, started the latest rollback. */
   readonly wasRolledBack?: boolean
   /** Daemon only: whether the update is paused only for the nodes that missed it. */

@@ -33,7 +33,7 @@ interface Shortfall {
   readonly historyOf: (task: TaskFacts) => readonly TaskFacts[]
 }
 
-export interface ServiceState {
+interface Situation {
   /** The service's tasks. Slots without any failure may be omitted. */
   readonly tasks: readonly TaskFacts[]
   readonly isNodeDown: (nodeId: string) => boolean
@@ -49,7 +49,7 @@ export interface ServiceHealth {
 type Finding = Omit<Problem, 'SubjectID' | 'Subject' | 'State'>
 
 /** Reports why the service has not converged, and any events that need a review. */
-export function serviceHealth(service: ServiceFacts, state: ServiceState): ServiceHealth {
+export function serviceHealth(service: ServiceFacts, state: Situation): ServiceHealth {
   const subject = { SubjectID: service.ID, Subject: service.Spec.Name }
   const obstacles = findObstacles(service, state)
   const rollback = isPaused(service) ? undefined : rolledBack(service, state)
@@ -71,7 +71,7 @@ function countText({ ServiceStatus, SkeinSchedule, siteRun }: ServiceFacts): str
 }
 
 /** A paused rollout and missing tasks are separate problems, so neither hides the other. */
-function findObstacles(service: ServiceFacts, state: ServiceState): Finding[] {
+function findObstacles(service: ServiceFacts, state: Situation): Finding[] {
   if (service.SkeinHold !== undefined) return [{ Kind: 'service-held', ...service.SkeinHold }]
   const { SkeinSchedule: schedule, Spec } = service
   const findings =
@@ -94,11 +94,12 @@ function isPaused({ UpdateStatus }: ServiceFacts): boolean {
   return UpdateStatus?.State.endsWith('paused') === true
 }
 
-function pausedUpdate(service: ServiceFacts, { tasks, nowMs }: ServiceState): Finding | undefined {
+function pausedUpdate(service: ServiceFacts, { tasks, nowMs }: Situation): Finding | undefined {
   if (!isPaused(service)) return undefined
+  const taskId = service.state?.().failure?.taskId
   return {
     Kind: 'rollout-failed',
-    Reason: pauseReason(service.UpdateStatus?.Message ?? '', tasks),
+    Reason: pauseReason(service.UpdateStatus?.Message ?? '', tasks, taskId),
     Advice:
       service.hasFailedLate === true || service.UpdateStatus?.State === 'rollback_paused'
         ? `${listTasks(service)}, fix the cause and update again`
@@ -107,7 +108,7 @@ function pausedUpdate(service: ServiceFacts, { tasks, nowMs }: ServiceState): Fi
   }
 }
 
-function taskFinding(service: ServiceFacts, state: ServiceState): Finding | undefined {
+function taskFinding(service: ServiceFacts, state: Situation): Finding | undefined {
   // A large service that is merely starting has thousands of slots, and no history to search.
   const isUneventful = state.tasks.every((task) => !hasEnded(task) && taskError(task) === '')
   if (isUneventful) {
@@ -115,16 +116,19 @@ function taskFinding(service: ServiceFacts, state: ServiceState): Finding | unde
     return taskProblem(service, { ...state, ...slots })
   }
   const bySlot = Map.groupBy(state.tasks, slotKey)
+  const finalIds = new Set(
+    service.state?.().finished.map(({ id }) => id) ?? finalTasks(state.tasks).map(({ ID }) => ID),
+  )
   const slots = {
     ...state,
     current: currentTasks(state.tasks, new Map([[service.ID, service]])),
-    final: new Set(finalTasks(state.tasks)),
+    final: new Set(state.tasks.filter(({ ID }) => finalIds.has(ID))),
     historyOf: (task: TaskFacts) => bySlot.get(slotKey(task)) ?? [],
   }
   return failedJob(service, slots) ?? crashingSlot(service, slots) ?? taskProblem(service, slots)
 }
 
-interface Slots extends ServiceState {
+interface Slots extends Situation {
   readonly current: readonly TaskFacts[]
   /** The tasks that have ended and will not be restarted. */
   readonly final: ReadonlySet<TaskFacts>
@@ -240,16 +244,17 @@ function changedAt({ Status }: TaskFacts): string {
 }
 
 /** A paused request has already been reported to its client, but no client watches the label. */
-function pausedRebalance(service: ServiceFacts, { tasks }: ServiceState): Finding | undefined {
+function pausedRebalance(service: ServiceFacts, { tasks }: Situation): Finding | undefined {
   const { SkeinRebalance: rebalance, Spec } = service
   if (rebalance?.State !== 'paused' || !rebalancesAutomatically(Spec.Labels)) return undefined
   const Advice = `${listTasks(service)}, fix the cause, then: skein service rebalance ${Spec.Name}`
-  const Reason = `rebalancing ${pauseReason(rebalance.Message, tasks)}`
+  const taskId = rebalance.Moves.findLast(({ State }) => State === 'failed')?.TaskID
+  const Reason = `rebalancing ${pauseReason(rebalance.Message, tasks, taskId)}`
   return { Kind: 'rebalance-paused', Reason, Advice }
 }
 
 /** The service looks healthy after an automatic rollback, but does not run what was deployed. */
-function rolledBack(service: ServiceFacts, { nowMs }: ServiceState): Finding | undefined {
+function rolledBack(service: ServiceFacts, { nowMs }: Situation): Finding | undefined {
   if (service.wasRolledBack !== true) return undefined
   return {
     Kind: 'rollout-failed',
@@ -262,7 +267,7 @@ function rolledBack(service: ServiceFacts, { nowMs }: ServiceState): Finding | u
 }
 
 /** Reports a task that moved to another node and runs without its slot's volume data. */
-function volumeMove({ Spec }: ServiceFacts, { tasks }: ServiceState): Finding | undefined {
+function volumeMove({ Spec }: ServiceFacts, { tasks }: Situation): Finding | undefined {
   const { SkeinVolumeMove: move, volumeRemovals = [] } =
     tasks.find((task) => task.SkeinVolumeMove !== undefined) ?? {}
   if (move === undefined) return undefined
@@ -336,12 +341,12 @@ function batchSize({ Spec, UpdateStatus, SkeinRebalance }: ServiceFacts): number
 }
 
 /**
- * Appends the error of the task that a paused rollout's message names. Restarts soon push that task
- * out of the history, and the latest failure is then used instead.
+ * Appends the error of the task that paused a rollout. Restarts soon push that task out of the
+ * history, and the latest failure is then used instead.
  */
-function pauseReason(message: string, tasks: readonly TaskFacts[]): string {
+function pauseReason(message: string, tasks: readonly TaskFacts[], taskId?: string): string {
   const failed = tasks.filter((task) => hasFailed(task) && taskError(task) !== '')
-  const culprit = failed.find(({ ID }) => message.endsWith(` task ${ID}`))
+  const culprit = failed.find(({ ID }) => ID === taskId)
   if (culprit !== undefined) return `${message}: ${taskError(culprit)}`
   const last = latestTask(failed)
   return last === undefined ? message : `${message}; last error: ${taskError(last)}`

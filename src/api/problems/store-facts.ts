@@ -2,6 +2,7 @@
 import { serviceCounts } from '../../control/commands/commands.ts'
 import { isJob, iterationOf } from '../../control/model/service-mode.ts'
 import { taskWait } from '../../control/slot/reason.ts'
+import { serviceState } from '../../control/state/service-state.ts'
 import { siteCensus } from '../../control/state/site-state.ts'
 import { startNotice } from '../../control/volumes/volume-notices.ts'
 import { isStillManager, type Node } from '../../store/tables/nodes.ts'
@@ -12,6 +13,7 @@ import { lockedText } from '../../http/status.ts'
 import { nodeStatusJson } from '../nodes/node-json.ts'
 import type { ApiComponents } from '../components.ts'
 import type { SwarmControl, SwarmContext } from '../../cluster/interfaces.ts'
+import { rebalanceJson } from '../services/rebalance-json.ts'
 import { scheduleJson } from '../services/schedule-json.ts'
 import { holdJson } from '../services/service-json.ts'
 import { reportedDesiredState } from '../services/task-json.ts'
@@ -73,7 +75,7 @@ export function serviceFacts(
 ): ServiceFacts {
   const { runningTasks, desiredTasks, completedTasks } = serviceCounts(store, service, tasks)
   const census = isJob(service.spec) ? siteCensus(store, service) : undefined
-  const { updateStatus: update, rebalanceStatus: rebalance } = service
+  const { updateStatus: update } = service
   return {
     ID: service.id,
     UpdatedAt: service.meta.updatedAt,
@@ -87,8 +89,9 @@ export function serviceFacts(
     },
     JobStatus: isJob(service.spec) ? { JobIteration: { Index: iterationOf(service) } } : undefined,
     SkeinHold: holdJson(service),
-    SkeinRebalance: rebalance && { State: rebalance.state, Message: rebalance.message },
+    SkeinRebalance: rebalanceJson(service),
     SkeinSchedule: scheduleJson(service),
+    state: () => serviceState(store, service, undefined, tasks),
     wasRolledBack: wasRolledBack(service),
     hasFailedLate: update?.isLate === true,
     siteRun: census && { completed: completedTasks, total: census.total },

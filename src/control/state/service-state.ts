@@ -24,6 +24,8 @@ import { finishedTask } from './slots.ts'
 export interface ServiceState extends Readiness {
   /** The healthy tasks of any version. `running` counts only those of the current one. */
   readonly serving: readonly Task[]
+  /** The tasks of any version that have ended by themselves, and will not be restarted. */
+  readonly finished: readonly Task[]
   /** Whether it has completed for good, unlike a server that is restarted after each exit. */
   readonly isFinished: boolean
 }
@@ -45,10 +47,13 @@ export function serviceState(
   }
   const histories = Map.groupBy(isJob(spec) ? tasks.filter(isCurrent) : tasks, slotKeyOf)
   const slots: (SlotOutcome & { readonly nodeId: string })[] = []
+  const finished: Task[] = []
   let completed = 0
   for (const history of histories.values()) {
     const { task, result } = examineSlot(store, history.toSorted(byAge), isCurrent)
-    if (task) slots.push({ taskId: task.id, nodeId: task.nodeId, state: outcomeOf(store, task) })
+    if (task && !shouldRun(task)) finished.push(task)
+    if (task && isCurrent(task))
+      slots.push({ taskId: task.id, nodeId: task.nodeId, state: outcomeOf(store, task) })
     if (result?.status.state === 'complete' && isCurrent(result)) completed += 1
   }
   if (isJob(spec)) completed = completedCount(service, tasks)
@@ -58,6 +63,7 @@ export function serviceState(
   return {
     ...readiness,
     serving: tasks.filter((task) => isServing(store, task)),
+    finished,
     isFinished: readiness.isCompleted && (isJob(spec) || !tasks.some(shouldRun)),
   }
 }
@@ -75,7 +81,7 @@ function phaseOf({ awaitedVolumes, scheduleStatus, canary }: Service): Readiness
   return scheduleStatus === undefined ? canary && 'canary' : 'scheduled'
 }
 
-/** Returns the current task that represents a slot, and the task that holds its last result. */
+/** Returns the task that represents a slot, and the task that holds its last result. */
 function examineSlot(
   store: StoreView,
   history: readonly Task[],
@@ -89,7 +95,7 @@ function examineSlot(
     // The slot of a global service disappears with its node.
     if (finished.slot === 0 && isLost(store, finished))
       return { task: undefined, result: undefined }
-    return { task: isCurrent(finished) ? finished : undefined, result: finished }
+    return { task: finished, result: finished }
   }
   const current = live.filter((task) => isCurrent(task) && (!isLost(store, task) || isDone(task)))
   return {

@@ -37,23 +37,24 @@ export async function describeFailedTask(
   const reason = taskError(task) || task.Status.State
   const wasEvicted = task.Status.State === 'rejected' || task.Status.State === 'orphaned'
   const hasExited = task.Status.ContainerStatus !== undefined && !wasEvicted
-  const details = await Promise.all([
-    reason.includes('unhealthy container') ? describeCheck(api, task) : [],
-    hasExited ? describeLogs(api, task) : [],
-  ])
+  const details = hasExited
+    ? await Promise.all([describeCheck(api, task), describeLogs(api, task)])
+    : []
   return [`Task ${names.task}${location}: ${reason}`, ...details.flat()]
 }
 
-/** Fetches the output of the last health check, which only the task's node has. */
+/** Fetches the output of the last health check if it failed. Only the task's node has it. */
 async function describeCheck({ client }: SwarmApi, task: TaskJson): Promise<string[]> {
   const signal = AbortSignal.timeout(LOG_TIMEOUT_MS)
   try {
     const container = await client.get(`/containers/${task.ID}/json`, {}, signal)
-    const text = (container as ContainerDetailsJson).State.Health?.Log.at(-1)?.Output ?? ''
+    const { Health: health } = (container as ContainerDetailsJson).State
+    const text = health?.FailingStreak ? (health.Log.at(-1)?.Output ?? '') : ''
     return text.trim() === '' ? [] : ['Output of the last health check:', ...quoteTail(text)]
   } catch (error) {
     const cause = signal.aborted ? 'its node did not answer in time' : requestFailure(error)
-    return [`The output of its health check is not available: ${cause}`]
+    const kind = task.Spec.ContainerSpec.Healthcheck?.Test?.[0] ?? 'NONE'
+    return kind === 'NONE' ? [] : [`The output of its health check is not available: ${cause}`]
   }
 }
 
