@@ -1,4 +1,5 @@
 /** Finds the problems that would stop a deployment, by asking the daemon to validate it. */
+import { isDeepStrictEqual } from 'node:util'
 import type { Step as ApiStep } from '../api/dry-run/steps.ts'
 import { invalidArgument } from '../base/errors.ts'
 import type { LoadedStack } from '../compose/load.ts'
@@ -79,9 +80,11 @@ export function rejectionError({ errorAt }: LoadedStack, rejection: Rejection): 
   return errorAt(rejection.step.path, message)
 }
 
-function adviceFor({ step, status, message }: Rejection): string {
+function adviceFor({ step, status }: Rejection): string {
   if (step.type === 'secrets' || step.type === 'configs') {
-    if (step.current === undefined || !message.includes('only updates to Labels')) return ''
+    // Only labels can be updated, so the content is at fault if they are the same.
+    if (step.current === undefined || status !== 400) return ''
+    if (!isDeepStrictEqual(step.current.Spec.Labels, step.spec.Labels)) return ''
     const { Name: name } = step.spec
     return (
       `. Its content cannot be changed; use another name, such as "name: ${name}-2", ` +

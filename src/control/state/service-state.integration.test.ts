@@ -97,6 +97,31 @@ test('a global service waits for the suitable nodes that accept tasks', async (t
   t.like(state(homeless), { phase: 'converging', isHealthy: false, isCompleted: false })
 })
 
+test("a global job keeps a drained node's completion, and still waits for the others", async (t) => {
+  const { shops, swarm, state } = await start(['a1', 'a2'])
+  const id = await shops.create({ ...JOB, Mode: { GlobalJob: {} } })
+  const complete = async (nodeId: string) => {
+    swarm.endTask(
+      at(
+        swarm.tasks(id).filter((task) => task.nodeId === nodeId),
+        0,
+      ),
+      'complete',
+    )
+    await shops.wait()
+  }
+  await complete('a1')
+  swarm.setAvailability('a1', 'drain')
+  await complete('n0')
+  t.like(state(id), { done: 2, desired: 3, isCompleted: false })
+
+  swarm.setAvailability('a2', 'drain')
+  await shops.wait()
+  swarm.setAvailability('a2', 'active')
+  await shops.wait()
+  t.like(state(id), { done: 2, desired: 2, isCompleted: true }, 'a stopped task is not run again')
+})
+
 test('a site has a state of its own', async (t) => {
   const { shops, state } = await start()
   const id = await shops.create(perSite(serviceSpec('till', 1), 1))

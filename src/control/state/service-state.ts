@@ -6,10 +6,10 @@ import { isTerminal, slotKey, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { serviceOnNode } from '../model/canaries.ts'
 import { isEligible } from '../model/eligible-nodes.ts'
-import { isLost } from '../model/node-condition.ts'
+import { isLost, isUsable } from '../model/node-condition.ts'
 import { completedCount, isGlobal, isJob } from '../model/service-mode.ts'
 import { slotsAt } from '../model/site-slots.ts'
-import { buildSlot, slotKeyOf } from '../model/slot-index.ts'
+import { buildSlot, slotKeyOf, type SlotKey } from '../model/slot-index.ts'
 import { byAge, shouldRun } from '../model/task-state.ts'
 import { isUpToDate } from './outdated-tasks.ts'
 import {
@@ -46,20 +46,20 @@ export function serviceState(
     return isUpToDate(store, site === undefined ? service : serviceOnNode(service, node), task)
   }
   const histories = Map.groupBy(isJob(spec) ? tasks.filter(isCurrent) : tasks, slotKeyOf)
-  const slots: (SlotOutcome & { readonly nodeId: string })[] = []
+  const slots = new Map<SlotKey, SlotOutcome>()
   const finished: Task[] = []
   let completed = 0
-  for (const history of histories.values()) {
+  for (const [key, history] of histories) {
     const { task, result } = examineSlot(store, history.toSorted(byAge), isCurrent)
     if (task && !shouldRun(task)) finished.push(task)
-    if (task && isCurrent(task))
-      slots.push({ taskId: task.id, nodeId: task.nodeId, state: outcomeOf(store, task) })
+    if (task && isCurrent(task)) slots.set(key, { taskId: task.id, state: outcomeOf(store, task) })
     if (result?.status.state === 'complete' && isCurrent(result)) completed += 1
   }
   if (isJob(spec)) completed = completedCount(service, tasks)
-  const desired = site === undefined ? desiredCount(store, service, slots) : countOf(spec)
+  const desired =
+    site === undefined ? desiredCount(store, service, slots, histories) : countOf(spec)
   const facts = { spec, phase: phaseOf(service), update: service.updateStatus }
-  const readiness = judgeReadiness({ ...facts, slots, desired, completed })
+  const readiness = judgeReadiness({ ...facts, slots: [...slots.values()], desired, completed })
   return {
     ...readiness,
     serving: tasks.filter((task) => isServing(store, task)),
@@ -91,13 +91,14 @@ function examineSlot(
   const live = history.filter(shouldRun)
   const slot = live.length === 0 ? buildSlot(0, history) : undefined
   const finished = slot && finishedTask(slot)
+  // The slot of a global service disappears with its node, but a job's completion does not.
+  const counts = (task: Task): boolean =>
+    task.nodeId === '' || isUsable(store.get('nodes', task.nodeId)) || isDone(task)
   if (finished !== undefined) {
-    // The slot of a global service disappears with its node.
-    if (finished.slot === 0 && isLost(store, finished))
-      return { task: undefined, result: undefined }
-    return { task: finished, result: finished }
+    const task = finished.slot > 0 || counts(finished) ? finished : undefined
+    return { task, result: task }
   }
-  const current = live.filter((task) => isCurrent(task) && (!isLost(store, task) || isDone(task)))
+  const current = live.filter((task) => isCurrent(task) && counts(task))
   return {
     task: current.findLast((task) => isServing(store, task)) ?? current.at(-1),
     // After a return to an earlier spec, that spec's old results are current again, but not last.
@@ -126,11 +127,13 @@ function outcomeOf(store: StoreView, task: Task): SlotOutcome['state'] {
 function desiredCount(
   store: StoreView,
   service: Service,
-  slots: readonly { readonly nodeId: string }[],
+  slots: ReadonlyMap<SlotKey, SlotOutcome>,
+  histories: ReadonlyMap<SlotKey, readonly Task[]>,
 ): number {
   if (!isGlobal(service.spec)) return totalCount(store, service)
   const active = store.list('nodes').filter(acceptsNewTasks)
-  const eligible = active.filter((node) => isEligible(store, service, node))
-  const nodeIds = new Set([...eligible.map(({ id }) => id), ...slots.map(({ nodeId }) => nodeId)])
-  return (service.jobStatus?.restored?.completed ?? nodeIds.size) || active.length
+  // A job does not return to a node on which its task was stopped.
+  const visited = isJob(service.spec) ? histories : slots
+  const awaited = active.filter((node) => !visited.has(node.id) && isEligible(store, service, node))
+  return (service.jobStatus?.restored?.completed ?? slots.size + awaited.length) || active.length
 }

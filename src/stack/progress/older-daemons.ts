@@ -47,7 +47,8 @@ function stateOf(service: ServiceJson, all: readonly TaskJson[], responses: Resp
     ({ Status, Spec }) => Status.State === 'ready' && Spec.Availability === 'active',
   )
   const canaryNodes = service.SkeinCanary ? (counts?.DesiredTasks ?? 0) : 0
-  const nodeCount = Math.max(slots.length, completed, canaryNodes) || active.length
+  const nodeCount =
+    Math.max(slots.length, counts?.CompletedTasks ?? 0, canaryNodes) || active.length
   const phase = service.SkeinSchedule ? 'scheduled' : service.SkeinCanary && 'canary'
   return stateJson(
     judgeReadiness({
