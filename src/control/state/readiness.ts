@@ -40,7 +40,7 @@ export interface Readiness {
   readonly slots: readonly SlotOutcome[]
   readonly desired: number
   readonly running: number
-  /** The number of slots that have reached their goal. A job's running tasks have not. */
+  /** The number of slots that run or have succeeded. In a job, only a completion counts. */
   readonly done: number
   /** The condition `service_started` of `depends_on`. */
   readonly isStarted: boolean

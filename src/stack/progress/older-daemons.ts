@@ -42,13 +42,6 @@ function stateOf(service: ServiceJson, all: readonly TaskJson[], responses: Resp
   const slots = latestSlots(all, responses)
   const completed = isJob(service) ? (counts?.CompletedTasks ?? 0) : successes(all, responses)
   const replicas = isJob(service) ? jobSize(spec).completions : replicasOf(spec)
-  // Until a global service has tasks, every active node is assumed to be eligible.
-  const active = responses.nodes.filter(
-    ({ Status, Spec }) => Status.State === 'ready' && Spec.Availability === 'active',
-  )
-  const canaryNodes = service.SkeinCanary ? (counts?.DesiredTasks ?? 0) : 0
-  const nodeCount =
-    Math.max(slots.length, counts?.CompletedTasks ?? 0, canaryNodes) || active.length
   const phase = service.SkeinSchedule ? 'scheduled' : service.SkeinCanary && 'canary'
   return stateJson(
     judgeReadiness({
@@ -56,10 +49,20 @@ function stateOf(service: ServiceJson, all: readonly TaskJson[], responses: Resp
       phase: service.SkeinHold ? 'held' : phase,
       update: update && { state: update.State },
       slots,
-      desired: isGlobal(spec) ? nodeCount : replicas,
+      desired: isGlobal(spec) ? nodeCount(service, slots.length, responses) : replicas,
       completed,
     }),
   )
+}
+
+/** Until a global service has tasks, every active node is assumed to be eligible. */
+function nodeCount(service: ServiceJson, slotCount: number, { nodes }: Responses): number {
+  const { CompletedTasks = 0, DesiredTasks = 0 } = service.ServiceStatus ?? {}
+  const active = nodes.filter(
+    ({ Status, Spec }) => Status.State === 'ready' && Spec.Availability === 'active',
+  )
+  // Only the canaries have up-to-date tasks.
+  return Math.max(slotCount, service.SkeinCanary ? DesiredTasks : CompletedTasks) || active.length
 }
 
 function latestSlots(all: readonly TaskJson[], { tasks, nodes }: Responses): SlotOutcome[] {
