@@ -2,7 +2,7 @@
 import { CommandError, type Command } from '../../parser/command.ts'
 import { ApiError } from '../../../client/connection.ts'
 import { suggestObject } from '../../parser/object-names.ts'
-import { TIMEOUT_FLAG, DETACH_FLAG } from '../../progress-timeout.ts'
+import { TIMEOUT_FLAG, DETACH_FLAG, progressTimeoutMs } from '../../progress-timeout.ts'
 import { waitForService } from '../../progress.ts'
 import { parseUint } from '../../../formats/quantity.ts'
 import { scaleService } from '../../../client/service-changes.ts'
@@ -10,6 +10,7 @@ import { SwarmApi } from '../../../client/swarm-api.ts'
 import { printWarnings } from '../print-warnings.ts'
 import { runForEach } from '../run-for-each.ts'
 import { withDryRun } from '../../dry-run/command.ts'
+import { waitForExits } from './stopping-tasks.ts'
 
 export const remove: Command = {
   usage: 'SERVICE [SERVICE...]',
@@ -35,11 +36,13 @@ export const scale: Command = withDryRun({
   async run(context, args) {
     const targets = args.positionals.map(parseScaleSpecifier)
     const ids: string[] = []
+    const stoppedIds: string[] = []
     let exitCode = 0
     for (const { name, replicas } of targets) {
       try {
         const scaled = await scaleService(new SwarmApi(context.client), name, replicas)
         ids.push(scaled.ID)
+        if (replicas === 0) stoppedIds.push(scaled.ID)
         printWarnings(context, scaled)
         context.console.write(`${name} scaled to ${replicas}\n`)
       } catch (error) {
@@ -52,7 +55,9 @@ export const scale: Command = withDryRun({
       }
     }
     if (args.flag('detach')) return exitCode
+    const signal = context.interruption()
     for (const id of ids) exitCode = Math.max(exitCode, await waitForService(context, id, args))
+    await waitForExits(context, stoppedIds, { signal, timeoutMs: progressTimeoutMs(args) })
     return exitCode
   },
 })
