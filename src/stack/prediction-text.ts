@@ -8,6 +8,23 @@ import type {
 import type { FieldChange } from '../api/dry-run/spec-changes.ts'
 import { printableLine } from '../base/printable.ts'
 import { byName, truncate } from '../base/wording.ts'
+import { formatGoDuration } from '../formats/quantity.ts'
+import { memoryText } from '../formats/size-text.ts'
+
+/** The key of the objects as the text shows them. It is a symbol, so that JSON leaves it out. */
+export const READABLE = Symbol('readable objects')
+
+export interface Prediction extends PredictionJson {
+  readonly [READABLE]?: readonly ObjectChangeJson[]
+}
+
+/** Formats the numbers in the fields that match. */
+const UNITS: readonly (readonly [RegExp, (value: number) => string])[] = [
+  [/(?:Period|Interval|Timeout|Delay|Window|Monitor)$/, formatGoDuration],
+  [/Bytes$/, memoryText],
+  [/NanoCPUs$/, (value) => String(value / 1e9)],
+  [/\.Mode$/, (value) => value.toString(8).padStart(4, '0')],
+]
 
 type Action = TaskChangeJson['Action']
 
@@ -44,13 +61,13 @@ export interface ChangeSection {
 
 export type TaskLine = readonly [label: Action | 'warning', text: string]
 
-export function predictionText(prediction: PredictionJson): string {
+export function predictionText(prediction: Prediction): string {
   const lines = changeLines(prediction)
   if (lines.length > 0) lines.push('')
   return [...lines, ...summaryLines(prediction)].map((text) => `${printableLine(text)}\n`).join('')
 }
 
-export function changeLines(prediction: PredictionJson): string[] {
+export function changeLines(prediction: Prediction): string[] {
   return changeSections(prediction).flatMap(({ action, kind, name, fields, tasks }) => [
     action === undefined ? `Service ${name}` : `${HEADINGS[action]} ${kind} ${name}`,
     ...fields.map((field) => `  ${field}`),
@@ -58,10 +75,8 @@ export function changeLines(prediction: PredictionJson): string[] {
   ])
 }
 
-export function changeSections({
-  Objects: objects,
-  Services: services,
-}: PredictionJson): ChangeSection[] {
+export function changeSections(prediction: Prediction): ChangeSection[] {
+  const { Objects, [READABLE]: objects = Objects, Services: services } = prediction
   const unlisted = new Map(services.map((service) => [service.Name, service]))
   const sections = objects.map(
     ({ Action: action, Kind: kind, Name: name, Fields }): ChangeSection => {
@@ -85,9 +100,13 @@ export function changeSections({
 
 function fieldLine({ Field, Before, After }: FieldChange): string {
   const name = Field.replace(/^TaskTemplate\.(?:ContainerSpec\.)?/, '')
-  if (Before === undefined) return `+ ${name}: ${valueText(After)}`
-  if (After === undefined) return `- ${name}: ${valueText(Before)}`
-  return `~ ${name}: ${valueText(Before)} -> ${valueText(After)}`
+  const [, format] = UNITS.find(([pattern]) => pattern.test(Field)) ?? []
+  const text = (value: unknown): string =>
+    format && typeof value === 'number' && value > 0 ? format(value) : valueText(value)
+  const label = name.replace(/NanoCPUs$/, 'CPUs').replace(/(?<=Memory|Swap|Size)Bytes$/, '')
+  if (Before === undefined) return `+ ${label}: ${text(After)}`
+  if (After === undefined) return `- ${label}: ${text(Before)}`
+  return `~ ${label}: ${text(Before)} -> ${text(After)}`
 }
 
 function valueText(value: unknown): string {

@@ -5,9 +5,14 @@ import { indentedMessage } from '../base/printable.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { ApiClient, ApiError, type CallOptions } from '../client/connection.ts'
 import { CommandError } from '../base/command-error.ts'
+import { SwarmApi } from '../client/swarm-api.ts'
+import { READABLE, type Prediction } from './prediction-text.ts'
+import { NEW_CONTENT, readableChanges, type LocalSources } from './readable-changes.ts'
 
 export class RecordingClient extends ApiClient {
   readonly steps: Step[] = []
+  /** Lets the text of a prediction name local files instead of the secrets that carry them. */
+  localSources: LocalSources = new Map()
   readonly #daemon: ApiClient
 
   constructor({ host, command, endpoint }: ApiClient) {
@@ -40,12 +45,16 @@ export class RecordingClient extends ApiClient {
    * Asks the daemon what the recorded requests would do.
    * @throws the ApiError with which one of them would fail
    */
-  async predict(): Promise<PredictionJson> {
+  async predict(): Promise<Prediction> {
     const body = { Steps: this.steps }
     const result = await this.#ask(this.#daemon.request('POST /skein/dry-run', { body }))
     const isDeployment = this.steps.some(({ Query }) => Query?.['rotate'] !== undefined)
-    if (!('Problem' in result)) return isDeployment ? withPlainRotations(result) : result
-    throw new ApiError(result.Problem.Status, indentedMessage(result.Problem.Message))
+    if ('Problem' in result)
+      throw new ApiError(result.Problem.Status, indentedMessage(result.Problem.Message))
+    const prediction = isDeployment ? withPlainRotations(result) : result
+    const api = new SwarmApi(this.#daemon)
+    const readable = await readableChanges(api, prediction.Objects, this.localSources)
+    return { ...prediction, [READABLE]: readable }
   }
 
   /** Validates the steps as if the recorded requests had been sent. `predict` checks those. */
@@ -78,7 +87,7 @@ function withPlainRotations(prediction: PredictionJson): PredictionJson {
   const rotations = prediction.Objects.flatMap(({ Kind, Name: retired, Fields }) => {
     const Name = Fields.find(({ Field }) => Field === 'Name')?.Before
     if (typeof Name !== 'string' || !retired.startsWith(`${Name}.v`)) return []
-    const change = { Field: 'Data', Before: '(old content)', After: '(new content)' }
+    const change = { Field: 'Data', ...NEW_CONTENT }
     return { Action: 'update', Kind, Name, Fields: [change] } as const
   })
   const others = prediction.Objects.filter(({ Kind, Name }) => {

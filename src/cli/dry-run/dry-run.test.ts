@@ -192,7 +192,7 @@ test('an update that no node can run is shown to stall without stopping a task',
     (await dryRun(update, '--reserve-cpu 9 web')).out,
     lines(
       'Update service web',
-      '  + Resources.Reservations.NanoCPUs: 9000000000',
+      '  + Resources.Reservations.CPUs: 9',
       '  pending  web.1: no suitable node (insufficient resources on 3 nodes: cannot reserve 9 CPUs)',
       '  warning  the update would not finish: 3 tasks would keep the old spec',
       '',

@@ -6,6 +6,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { filterQuery, type SwarmApi } from '../../client/swarm-api.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import { stackFilters } from '../objects.ts'
+import { RecordingClient } from '../recording-client.ts'
 import { NOTHING_DEPLOYED } from '../validation.ts'
 import type { Content } from './archives.ts'
 import { externalMounts, planExternalVolumes } from './external-volumes.ts'
@@ -36,10 +37,9 @@ export async function planBindMounts(
   const filters = { service: services.map(({ ID }) => ID), 'desired-state': ['running'] }
   const tasks = services.length === 0 ? [] : await api.tasks(filterQuery(filters))
   const { Volumes: volumes, Warnings: silences } = await api.client.request('GET /skein/volumes')
-  return await replaceBinds(
-    new StackDraft(loaded, name, { services, tasks, volumes, silences }),
-    pathSurvey(api),
-  )
+  const draft = new StackDraft(loaded, name, { services, tasks, volumes, silences })
+  if (api.client instanceof RecordingClient) api.client.localSources = draft.sources
+  return await replaceBinds(draft, pathSurvey(api))
 }
 
 export async function replaceBinds(draft: StackDraft, survey: PathSurvey): Promise<MountPlan> {

@@ -25,6 +25,7 @@ export async function planDataVolume(draft: StackDraft, volume: DataVolume): Pro
   const name = volumeName(draft, root)
   const { archive, parts } = await planFill(draft, name, volume)
   draft.addVolume(name)
+  draft.sources.set(name, root)
   for (const bind of users) {
     if (draft.locationsOf(name).length === 0) checkEarlierBind(draft, bind)
     const inner = root.isFile ? FILE_NAME : (localPathBelow(bind.path, root.path) ?? '')

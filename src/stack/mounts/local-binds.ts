@@ -117,6 +117,7 @@ async function planCopy(
     )
   }
   const archive = draft.objectName(exists ? 'copy' : 'empty', label)
+  draft.sources.set(archive, first)
   const labels = { [FILES_LABEL]: archive, ...(isFile && { [SUBPATH_LABEL]: FILE_NAME }) }
   const volume = { nocopy: true, labels }
   for (const bind of users) {

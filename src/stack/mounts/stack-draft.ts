@@ -11,6 +11,7 @@ import { FILES_LABEL, archivePartPath } from '../../store/specs/compose-mounts.t
 import { PIN, VOLUMES_LABEL } from '../../store/specs/service-labels.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import type { Content } from './archives.ts'
+import type { LocalSource } from '../readable-changes.ts'
 import type { TaskJson } from '../../api/services/task-json.ts'
 import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
 
@@ -49,6 +50,8 @@ export class StackDraft {
   readonly problems: string[] = []
   /** The files for each volume that has to be uploaded. */
   readonly uploads = new Map<string, Content>()
+  /** The local source of each archive and volume, by its name. */
+  readonly sources = new Map<string, LocalSource>()
   readonly #name: string
   readonly #services: Record<string, Service>
   readonly #volumes: Record<string, { readonly name: string }> = {}
