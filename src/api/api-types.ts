@@ -1,4 +1,5 @@
 /** The core's `/skein/` routes. Each feature declares its own in its `api-types.ts`. */
+import type { DockerVolumeJson } from './nodes/docker-host.ts'
 import type { input } from 'zod'
 import type { Step, DryRunProblem } from './dry-run/steps.ts'
 import type { StatusReport } from './problems/status-report.ts'
@@ -284,11 +285,25 @@ declare module '../http/skein-routes.ts' {
       consumes: 'application/x-tar'
       response: { Warnings: readonly string[] } | undefined
     }
-    /** Check which of the paths a node lacks, and whether it meets the placement constraints. */
+    /**
+     * Check which of the paths a node lacks, whether it meets the placement constraints, and which
+     * of the volumes hold data in Docker on that node.
+     */
     'GET /skein/nodes/{node}/paths': {
       access: 'change'
-      query: { path?: readonly string[]; constraint?: readonly string[] }
-      response: { Missing: readonly string[]; MeetsConstraints: boolean }
+      query: {
+        path?: readonly string[]
+        constraint?: readonly string[]
+        volume?: readonly string[]
+      }
+      response: {
+        Missing: readonly string[]
+        MeetsConstraints: boolean
+        /** Absent before release 0.5.0. */
+        DockerVolumes?: readonly DockerVolumeJson[]
+        /** Whether `/var/run/docker.sock` exists and is not Skein's. Absent before 0.5.0. */
+        HasDockerSocket?: boolean
+      }
     }
     /** List the volumes of one node, and measure them with `size=1`. */
     'GET /skein/nodes/{node}/volumes': {

@@ -125,6 +125,8 @@ export interface ApiComponents extends BaseComponents {
    */
   readonly callers?: Callers | undefined
   readonly dataDirectory: string
+  /** The path of the API's socket. */
+  readonly socketPath: string
 }
 
 /** The components that the server passes to its routes. */

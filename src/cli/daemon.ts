@@ -32,7 +32,7 @@ import { RUNTIME_FLAGS, runtimeOptions } from './flags/runtime-flags.ts'
 import { SettingReader } from './flags/setting-reader.ts'
 import { UI_FLAGS, parseUiPort } from './flags/ui-flags.ts'
 import { UNLOCK_FLAGS, parseUnlockTpm } from './flags/unlock-flags.ts'
-import { SOCKET_PATH_DEFAULT } from '../http/callers.ts'
+import { SOCKET_PATH_DEFAULT } from '../base/socket-paths.ts'
 
 /** Maximum length of a DNS name (RFC 1035, 2.3.4). */
 const HOST_NAME_CHARACTERS_MAX = 253

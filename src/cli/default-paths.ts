@@ -6,7 +6,7 @@ import { accessSync, constants, existsSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { isAbsolute, join } from 'node:path'
 import { DATA_DIRECTORY_DEFAULT, SOCKET_NAME } from '../setup/daemon-options.ts'
-import { SOCKET_PATH_DEFAULT } from '../http/callers.ts'
+import { SOCKET_PATH_DEFAULT } from '../base/socket-paths.ts'
 
 /** The user that this process runs as. */
 interface User {

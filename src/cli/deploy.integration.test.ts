@@ -171,3 +171,74 @@ test('it lists every image that the swarm cannot get, and changes nothing', asyn
   await run('deploy -d --resolve-image never')
   t.is(store.list('services').length, 8)
 })
+
+/** Returns a project whose database has the given mounts. */
+function database(...volumes: readonly string[]): object {
+  return { name: 's', services: { db: { ...WEB, volumes } }, volumes: { data: {}, other: {} } }
+}
+
+test('a changed mount is reported, unless the service still sees the same files', async (t) => {
+  const { write, run } = await setUp(t, database('data:/db'))
+  await run('volume create s_data')
+  t.notRegex(await run('deploy -d'), /WARNING/)
+  const preview = (...volumes: readonly string[]): Promise<string> => {
+    write('compose.yaml', JSON.stringify(database(...volumes)))
+    return run('deploy --dry-run', 10)
+  }
+  t.regex(await preview(), /no longer see the data at \/db, .* s_data\. .* restore the mount/)
+  t.regex(await preview('data:/moved'), /s_data, because that is now mounted differently/)
+  t.notRegex(await preview('data:/db:ro', 'other:/cache'), /WARNING/)
+  const output = await preview('other:/db')
+  t.regex(output, /scale s_db=0\n {2}skein volume backup .*s_data \| .* restore .*s_other &&\n/)
+  t.regex(output, /--mount-add type=volume,src=s_other,dst=\/db --replicas 1 s_db\n/)
+  await run('volume create s_other')
+  t.notRegex(await preview('other:/db'), /WARNING/)
+})
+
+test('a new volume is compared with those of renamed and removed stacks', async (t) => {
+  const { file, write, run } = await setUp(t, database('data:/db'))
+  await run('volume create --label com.docker.stack.namespace=s s_data')
+  await run('deploy -d')
+  t.regex(await run('deploy --dry-run renamed', 10), /volume s_data on .*\n.*\n.*scale s_db=0\n/)
+  write('compose.yaml', JSON.stringify(database('data:/unrelated')))
+  t.notRegex(await run('deploy --dry-run blog', 10), /WARNING/)
+  await run('stack rm s')
+  const output = await run(`stack deploy -d -c ${file} blog`)
+  t.regex(output, /volume s_data on .*\n.*\n.*scale blog_db=0\n/)
+  t.regex(output, /Creating service blog_db/)
+})
+
+test('a plan names local files, durations and sizes, but its JSON does not', async (t) => {
+  const { write, run } = await setUp(t, {})
+  const edit = (text: string, settings: object): void => {
+    for (const name of ['schema.sql', 'a.conf', 'key']) write(name, text)
+    const services = { db: { ...WEB, secrets: ['key'], ...settings } }
+    write(
+      'compose.yaml',
+      JSON.stringify({ name: 's', services, secrets: { key: { file: 'key' } } }),
+    )
+  }
+  const schema = './schema.sql:/init.sql'
+  edit('one', { volumes: [schema], stop_grace_period: '5s', mem_limit: '64m' })
+  t.regex(await run('deploy -d'), /^ {2}Create file \.\/schema\.sql$/m)
+  edit('two', { volumes: ['./a.conf:/a', schema], stop_grace_period: '10s', mem_limit: '1g' })
+  const lines = (await run('deploy --dry-run', 10)).split('\n')
+  t.deepEqual(
+    lines.filter((line) => /^(?:Create|Update| {2}[-+~])/.test(line)),
+    [
+      'Update secret s_key',
+      '  ~ Data: (old content) -> (new content)',
+      'Update file ./schema.sql',
+      'Create file ./a.conf',
+      'Update service s_db',
+      '  ~ Secrets[key]: (old content) -> (new content)',
+      '  ~ Files[./schema.sql]: (old content) -> (new content)',
+      '  + Mounts[/a]: ./a.conf (read-only)',
+      '  ~ StopGracePeriod: 5s -> 10s',
+      '  ~ Resources.Limits.Memory: 64MiB -> 1GiB',
+    ],
+  )
+  const json = await run('deploy --dry-run --format json', 10)
+  t.regex(json, /"Name":"s_schema-sql-\w{8}\.0".*"Before":5000000000/)
+  t.notRegex(json, /"Kind":"file"/)
+})

@@ -6,12 +6,6 @@
 import type { Socket } from 'node:net'
 import { SwarmError } from '../base/errors.ts'
 
-/**
- * The socket that clients use by default, and that a root daemon with the default data directory
- * listens on.
- */
-export const SOCKET_PATH_DEFAULT = '/run/skein/skein.sock'
-
 /** Members of this group have full access. Members of `READER_GROUP` have read-only access. */
 export const FULL_ACCESS_GROUP = 'skein'
 export const READER_GROUP = 'skein-readers'

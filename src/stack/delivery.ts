@@ -37,7 +37,7 @@ export async function checkDelivery(
   const services = await api.services(filterQuery({ id: serviceIds }))
   const hasPorts = services.some(({ Endpoint }) => (Endpoint.Ports ?? []).length > 0)
   const report = (hasPorts ? await confirmedStatus(api) : undefined) ?? (await api.status())
-  const problems = (report?.Problems ?? []).filter((problem) => isNews(problem, services))
+  const problems = (report?.Problems ?? []).filter((problem) => isRelevant(problem, services))
   const fatal = await fatalProblems(api, services, problems)
   return {
     problems: problemLines(problems.filter((problem) => !fatal.includes(problem))),
@@ -56,7 +56,7 @@ async function confirmedStatus(api: SwarmApi): ReturnType<SwarmApi['status']> {
   }
 }
 
-function isNews(problem: Problem, services: readonly ServiceJson[]): boolean {
+function isRelevant(problem: Problem, services: readonly ServiceJson[]): boolean {
   const { Kind: kind, SubjectID, ServiceIDs: affected = [SubjectID] } = problem
   if (problem.Intended || WARNED_KINDS.has(kind) || kind.startsWith('deployment-')) return false
   if (kind === 'node-degraded' && problem.ServiceIDs === undefined) return true

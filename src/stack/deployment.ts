@@ -53,7 +53,7 @@ export interface DeployOptions extends PlanOptions {
   /** Signs the images, once they have been built. */
   readonly sign?: (() => Promise<void>) | undefined
   /** Runs when the images are ready and the stack is valid, just before the first change. */
-  readonly beforeChanges?: (() => Promise<void>) | undefined
+  readonly beforeChanges?: ((plan: StackPlan) => Promise<void>) | undefined
   /** Pins a service's image in place of the daemon, whatever `resolveImage` says. */
   readonly pin?: (spec: ServiceSpec) => ServiceSpec
 }
@@ -102,7 +102,7 @@ export class Deployment {
       plan = await this.#validatedPlan({ isBuilt: true })
     }
     for (const warning of [...mounts.notices, ...plan.warnings]) this.#warn(warning)
-    if (!isDryRun) await beforeChanges?.()
+    await beforeChanges?.(plan)
     await this.#carryOut(plan, mounts)
     return [...this.#serviceIds.values()]
   }

@@ -4,7 +4,9 @@ import { hasErrno } from '../../base/errors.ts'
 import { meetsConstraintExpressions } from '../../control/model/constraints.ts'
 import { json } from '../../http/reply.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
+import { DOCKER_SOCKET } from '../../base/socket-paths.ts'
 import type { ApiComponents } from '../components.ts'
+import { findDockerVolumes, isForeignSocket } from './docker-host.ts'
 
 /** The route requires `change` access, because it reveals which files the node has. */
 export function nodePathRoutes(components: ApiComponents): readonly Route[] {
@@ -16,7 +18,9 @@ export function nodePathRoutes(components: ApiComponents): readonly Route[] {
       for (const path of query.getAll('path')) if (await isMissing(path)) Missing.push(path)
       const MeetsConstraints =
         node !== undefined && meetsConstraintExpressions(query.getAll('constraint'), node)
-      return json({ Missing, MeetsConstraints })
+      const DockerVolumes = await findDockerVolumes(query.getAll('volume'))
+      const HasDockerSocket = await isForeignSocket(DOCKER_SOCKET, components.socketPath)
+      return json({ Missing, MeetsConstraints, DockerVolumes, HasDockerSocket })
     }),
   ]
 }

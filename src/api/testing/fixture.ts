@@ -351,6 +351,7 @@ export async function startFixture(
       taskContainers(() => swarm.store.find('tasks', 'nodeId', swarm.status().nodeId)),
     ]),
     dataDirectory: directory,
+    socketPath,
     random: seededRandom(11),
     ...extra,
   }

@@ -15,6 +15,8 @@ import { checkUnbuiltImages } from './unbuilt-images.ts'
 import { featureHooks } from '../commands.ts'
 import { at } from '../../base/assert.ts'
 import { printChanges } from './preview.ts'
+import { takePrecautions } from './precautions.ts'
+import type { StackPlan } from '../../stack/plan.ts'
 
 export const FILE_FLAG: Flag = {
   name: 'compose-file',
@@ -64,9 +66,10 @@ export async function deployStack(
   const prepareSigning = args.flag('sign') ? at(featureHooks('prepareSigning'), 0) : undefined
   const sign = await prepareSigning?.(context, args, { stack: named.stack, builds })
   const reporting = withReporting(context)
-  const beforeChanges = async (): Promise<void> => {
-    if (loaded.stack.dialect !== 'compose' || args.flag('quiet')) return
-    await printChanges(reporting, named, { ...options, builds })
+  const beforeChanges = async (plan: StackPlan): Promise<void> => {
+    if (loaded.stack.dialect === 'compose' && !args.flag('quiet') && !options.isDryRun)
+      await printChanges(reporting, named, { ...options, builds })
+    await takePrecautions(context, plan, options)
   }
   const ids = await new Deployment(reporting, named, {
     ...options,

@@ -11,7 +11,7 @@ import { findUnsupported } from './keys.ts'
 import { translateNetworks } from './networks.ts'
 import { parseSettings, type ComposeService, type Report } from './settings.ts'
 import { translateVolumes } from './volumes.ts'
-import { isDockerSocket } from '../../store/specs/mount-options.ts'
+import { isApiSocket } from '../../store/specs/mount-options.ts'
 import { STANDBY_LABEL } from '../../store/specs/standby.ts'
 import { ownValue } from '../../base/reserved-key.ts'
 
@@ -72,7 +72,7 @@ function checkBraces(service: Service, stack: Stack, report: Report): void {
 
 /** Proxies and updaters written for one Docker host expect the socket to list every container. */
 function checkSocket({ volumes = [], deploy }: Service, report: Report): void {
-  const index = volumes.findIndex(({ source = '' }) => isDockerSocket(source))
+  const index = volumes.findIndex(({ source = '' }) => isApiSocket(source))
   if (index === -1 || deploy?.mode === 'global' || deploy?.placement !== undefined) return
   report.notice(
     ['volumes', index],

@@ -22,7 +22,8 @@ import { LazyStacks } from '../../stack/lazy-stacks.ts'
 import { createCallerIdentifier, grantSocketAccess } from '../../http/socket-callers.ts'
 import { createLocalCallers } from '../../node/local-callers.ts'
 import type { DaemonOptions } from '../../setup/daemon-options.ts'
-import { DOCKER_SOCKET, linkDockerSocket } from '../../setup/system/docker-socket.ts'
+import { linkDockerSocket } from '../../setup/system/docker-socket.ts'
+import { DOCKER_SOCKET } from '../../base/socket-paths.ts'
 import { nodeDescriber, type RunningNode } from './swarm.ts'
 import type { Startup } from './startup.ts'
 import { openSurvey } from './survey.ts'
@@ -114,6 +115,7 @@ export function buildApiComponents(
     registries: images,
     imageCommands: images.commands,
     dataDirectory: options.dataDirectory,
+    socketPath: options.socketPath,
     describe: nodeDescriber(startup, host, engine),
     logs: { read: (...request) => memberLogs(node).read(...request) },
     refusals: { record: (refusal) => swarm.attachment?.refusals.record(refusal) },

@@ -12,7 +12,7 @@ import type { Architecture } from './executables.ts'
 import type { KnownMachine } from '../../cli/client/machine-list.ts'
 import type { Reporter } from './progress.ts'
 import { RemoteShell } from './remote-shell.ts'
-import { SOCKET_PATH_DEFAULT } from '../../http/callers.ts'
+import { SOCKET_PATH_DEFAULT } from '../../base/socket-paths.ts'
 import type { InfoJson } from '../../api/system/info-json.ts'
 
 const ARCHITECTURES: Readonly<Record<string, Architecture>> = {

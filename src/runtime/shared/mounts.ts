@@ -3,11 +3,7 @@ import { existsSync, statSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { isAbsolute, resolve } from 'node:path'
 import { invalidArgument, type SwarmError } from '../../base/errors.ts'
-import {
-  isDockerSocket,
-  mountOptionProblem,
-  tmpfsOptions,
-} from '../../store/specs/mount-options.ts'
+import { isApiSocket, mountOptionProblem, tmpfsOptions } from '../../store/specs/mount-options.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import { isKernelAtLeast } from '../../host/kernel-version.ts'
 import { isAtOrBelow } from '../../host/mount-table.ts'
@@ -194,7 +190,7 @@ async function resolveBindSource(mount: MountSpec, { apiSocket }: MountContext):
   const source = mount.Source ?? ''
   if (!isAbsolute(source)) throw invalidMount(mount, 'mount path must be absolute')
   if (existsSync(source)) return source
-  if (apiSocket !== undefined && isDockerSocket(source)) return apiSocket()
+  if (apiSocket !== undefined && isApiSocket(source)) return apiSocket()
   if (mount.BindOptions?.CreateMountpoint !== true) {
     throw invalidMount(mount, `bind source path does not exist: ${source}`)
   }

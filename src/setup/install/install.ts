@@ -36,7 +36,7 @@ import { INSTALL_MODULE } from './selinux-module.ts'
 import { startUnit, systemctl, unitProperty } from './service.ts'
 import { parseSettings, type Settings } from './settings-file.ts'
 import { GROUPS, UNIT_MARKER, UNIT_NAME, systemdUnit } from './unit.ts'
-import { SOCKET_PATH_DEFAULT } from '../../http/callers.ts'
+import { SOCKET_PATH_DEFAULT } from '../../base/socket-paths.ts'
 
 /** Changing a module compiles the whole SELinux policy. */
 const MODULE_TIMEOUT_MS = 600_000

@@ -7,9 +7,7 @@ import { mkdir, readlink, rename, rm, symlink } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { findTool } from '../../host/find-tool.ts'
 import { hasErrno, errorText } from '../../base/errors.ts'
-
-/** The default socket of Docker clients. */
-export const DOCKER_SOCKET = '/var/run/docker.sock'
+import { DOCKER_SOCKET } from '../../base/socket-paths.ts'
 
 /** The paths to use. Tests override them. */
 interface DockerPaths {

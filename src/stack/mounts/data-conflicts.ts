@@ -1,7 +1,9 @@
 /** Finds the edits to a Compose file that would endanger a deployed service's data. */
 import type { ServiceJson } from '../../api/services/service-json.ts'
+import { indentedMessage } from '../../base/printable.ts'
 import { archiveOf } from '../../store/specs/compose-mounts.ts'
 import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
+import { dataMounts, transferCommands } from './data-transfer.ts'
 
 /** A data folder's volume is named after its path, so moving the folder does not move the data. */
 export function replacedVolumes(next: ServiceSpec, current: ServiceSpec): string[] {
@@ -13,9 +15,20 @@ export function replacedVolumes(next: ServiceSpec, current: ServiceSpec): string
     return (
       `the data at ${old.Target} is in volume ${old.Source}, which the new source would replace. ` +
       'To keep it, restore the earlier source or mount that volume as an external one. To start ' +
-      `without it, first run: skein service rm ${next.Name}`
+      `without it, first run: skein service rm ${next.Name}${copyAdvice(next, current, old.Target)}`
     )
   })
+}
+
+function copyAdvice(next: ServiceSpec, spec: ServiceSpec, path: string): string {
+  const [from, to] = [spec, next].map((each) =>
+    dataMounts(each).find(({ target }) => target === path),
+  )
+  if (!from?.isWhole || !to?.isWhole) return ''
+  const commands = transferCommands({ from, to, nodes: [], users: [{ spec, next }] })
+  return indentedMessage(
+    ['', 'To carry the data over, run these commands and deploy again:', ...commands].join('\n'),
+  )
 }
 
 /** After a rename, the old and the new service would both write to the same files. */

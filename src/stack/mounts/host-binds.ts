@@ -5,7 +5,7 @@
 import { posix } from 'node:path'
 import { nameList } from '../../base/wording.ts'
 import { isSystemPath, HOST_PATH_LABEL, pathsOverlap } from '../../store/specs/compose-mounts.ts'
-import { isDockerSocket } from '../../store/specs/mount-options.ts'
+import { isApiSocket } from '../../store/specs/mount-options.ts'
 import { MOVE_SETTING, dataPolicy } from '../../store/specs/data-policy.ts'
 import { placeService, type HostBind, type NodePaths, type PathSurvey } from './host-placement.ts'
 import type { Bind, StackDraft } from './stack-draft.ts'
@@ -25,7 +25,7 @@ export async function planHostBinds(
 ): Promise<void> {
   const binds = declared
     .map((bind) => ({ ...bind, path: posix.resolve('/', bind.mount.source ?? '') }))
-    .filter(({ path }) => !isDockerSocket(path))
+    .filter(({ path }) => !isApiSocket(path))
   const byService = Map.groupBy(binds, ({ service }) => service)
   const answers = new Map<string, readonly NodePaths[]>()
   for (const [service, own] of byService) {

@@ -1,4 +1,5 @@
 /** Asks the nodes for a service's host paths, and keeps it away from those that lack them. */
+import type { DockerVolumeJson } from '../../api/nodes/docker-host.ts'
 import { nameList } from '../../base/wording.ts'
 import { ApiError } from '../../client/connection.ts'
 import type { SwarmApi } from '../../client/swarm-api.ts'
@@ -16,24 +17,34 @@ export interface NodePaths {
   readonly hostname: string
   /** Undefined if the node is down, runs an older release or has not answered. */
   readonly missing: readonly string[] | undefined
+  readonly dockerVolumes?: readonly DockerVolumeJson[] | undefined
+  readonly hasDockerSocket?: boolean | undefined
 }
 
 /** Resolves to the nodes that are not known to violate the constraints. */
 export type PathSurvey = (query: {
   readonly path: readonly string[]
   readonly constraint: readonly string[]
+  readonly volume?: readonly string[]
 }) => Promise<readonly NodePaths[]>
 
-export function pathSurvey(api: SwarmApi): PathSurvey {
+export function pathSurvey(api: SwarmApi, timeoutMs = ANSWER_TIMEOUT_MS): PathSurvey {
   return async (query) => {
     const answers = (await api.nodes()).map(
       async ({ ID: id, Description }): Promise<NodePaths[]> => {
         const node = { id, hostname: Description.Hostname }
-        const signal = AbortSignal.timeout(ANSWER_TIMEOUT_MS)
+        const signal = AbortSignal.timeout(timeoutMs)
         try {
           const options = { parameters: { node: id }, query, signal }
           const answer = await api.client.request('GET /skein/nodes/{node}/paths', options)
-          return answer.MeetsConstraints ? [{ ...node, missing: answer.Missing }] : []
+          const {
+            Missing: missing,
+            DockerVolumes: dockerVolumes,
+            HasDockerSocket: hasDockerSocket,
+          } = answer
+          return answer.MeetsConstraints
+            ? [{ ...node, missing, dockerVolumes, hasDockerSocket }]
+            : []
         } catch (error) {
           if (!signal.aborted && !(error instanceof ApiError)) throw error
           return [{ ...node, missing: undefined }]

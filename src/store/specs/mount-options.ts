@@ -1,5 +1,6 @@
 /** The types and options that a mount may have, for both services and standalone containers. */
 import { resolve } from 'node:path'
+import { DOCKER_SOCKET, SOCKET_PATH_DEFAULT } from '../../base/socket-paths.ts'
 import { parseBytes } from '../../formats/quantity.ts'
 import { pathBelow } from './compose-mounts.ts'
 import type { MountSpec } from './spec.ts'
@@ -65,9 +66,13 @@ export function mountOptionProblem(mount: MountSpec): string | undefined {
   return unknown === undefined ? undefined : `invalid tmpfs option ${JSON.stringify(unknown)}`
 }
 
-/** Whether `path` is Docker's API socket. On a node without Docker, Skein's is mounted instead. */
 export function isDockerSocket(path: string): boolean {
-  return ['/var/run/docker.sock', '/run/docker.sock'].includes(resolve(path))
+  return [DOCKER_SOCKET, '/run/docker.sock'].includes(resolve(path))
+}
+
+/** If a node has nothing at such a path, it mounts its API's socket, wherever that is. */
+export function isApiSocket(path: string): boolean {
+  return isDockerSocket(path) || resolve(path) === SOCKET_PATH_DEFAULT
 }
 
 /**

@@ -4,7 +4,7 @@ import { isAbsolute, resolve } from 'node:path'
 import { invalidArgument, type SwarmError } from '../../../base/errors.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import {
-  isDockerSocket,
+  isApiSocket,
   mountOptionProblem,
   parseTmpfsMount,
 } from '../../../store/specs/mount-options.ts'
@@ -56,7 +56,7 @@ export function assertBindSourcesExist(mounts: readonly MountSpec[] = []): void 
   for (const mount of mounts) {
     const { Type: type, Source: source = '', BindOptions: options } = mount
     if (type !== 'bind' || options?.CreateMountpoint === true) continue
-    if (existsSync(source) || isDockerSocket(source)) continue
+    if (existsSync(source) || isApiSocket(source)) continue
     throw invalidMountError(mount, `bind source path does not exist: ${source}`)
   }
 }

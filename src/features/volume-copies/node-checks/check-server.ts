@@ -11,7 +11,7 @@ import { bytesAboveReserve } from '../../../host/disk-space.ts'
 import type { Images, LookupOptions, ReadyImage } from '../../../image/interfaces.ts'
 import type { Runtimes } from '../../../runtime/classes/runtimes.ts'
 import { truncateReportText } from '../../../store/report-limits.ts'
-import { isDockerSocket } from '../../../store/specs/mount-options.ts'
+import { isApiSocket } from '../../../store/specs/mount-options.ts'
 import type { MountSpec } from '../../../store/specs/spec.ts'
 import { expandMount, templateValues } from '../../../store/specs/task-templates.ts'
 import { assertRuntimeSuits, usesWasm } from '../../../store/specs/wasm-tasks.ts'
@@ -120,6 +120,6 @@ export class CheckServer {
 /** @throws INVALID_ARGUMENT */
 function assertBindSource({ Type: type, Source: source = '', BindOptions }: MountSpec): void {
   if (type !== 'bind' || BindOptions?.CreateMountpoint === true) return
-  if (existsSync(source) || isDockerSocket(source)) return
+  if (existsSync(source) || isApiSocket(source)) return
   throw new SwarmError('INVALID_ARGUMENT', `bind source path does not exist: ${source}`)
 }
