@@ -124,18 +124,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   ],
   compose: ['base', 'formats', 'store/specs'],
   client: ['base', 'store/specs', 'http', 'api'],
-  stack: [
-    'base',
-    'formats',
-    'store/specs',
-    'http',
-    'api',
-    'compose',
-    'client',
-    // These read no store. A client applies them to the responses of an older daemon.
-    'control/model/service-mode.ts',
-    'control/state/readiness.ts',
-  ],
+  stack: ['base', 'formats', 'store', 'control', 'http', 'api', 'compose', 'client'],
   setup: [
     'node',
     'http/callers.ts',

@@ -31,6 +31,9 @@ const PRIMITIVES: readonly (readonly [flags: number, Schema])[] = [
   [TypeFlags.NonPrimitive, { type: 'object' }],
 ]
 
+/** Docker's own API reference describes these. */
+const DOCKER_TYPES: ReadonlySet<string> = new Set(['ServiceSpec', 'NetworkSpec'])
+
 export class SchemaBuilder {
   /** The schemas that references point to. */
   readonly named = new Map<string, Schema>()
@@ -52,6 +55,7 @@ export class SchemaBuilder {
     if (type.isTypeReference() && this.#checker.isArrayLikeType(type)) {
       return { type: 'array', items: this.#union(this.#checker.getTypeArguments(type)) }
     }
+    if (DOCKER_TYPES.has(type.getSymbol()?.name ?? '')) return { type: 'object' }
     const name = this.#names.get(type) ?? this.#define(type)
     return name === undefined ? this.objectSchema(type) : { $ref: REFERENCE_PREFIX + name }
   }

@@ -24,6 +24,8 @@ import type { passwordBody } from './registry/password-routes.ts'
 import type { JointRotationJson, RotationJson } from './secrets/rotation.ts'
 import type { DryRunJson } from './dry-run/dry-run.ts'
 import type { StackDefinitionJson, StackRequestJson, DeployLineJson } from './stacks/stack-json.ts'
+import type { DeploymentJson, DeploymentRequestJson } from './stacks/deployment-json.ts'
+import type { StackHistoryJson } from './stacks/deployment-json.ts'
 import type { StackPlanJson } from './stacks/plan-json.ts'
 import type { CatalogueImage } from './images/catalogue-json.ts'
 import type { TransferEstimateJson } from './images/image-plan.ts'
@@ -220,6 +222,22 @@ declare module '../http/skein-routes.ts' {
       request: StackRequestJson
       response: StackPlanJson
     }
+    /** List the last deployments of a stack. */
+    'GET /skein/stacks/{name}/deployments': { access: 'read'; response: StackHistoryJson }
+    /** Submit a deployment or a rollback, which the leader carries out when its turn has come. */
+    'POST /skein/stacks/{name}/deployments': {
+      access: 'change'
+      request: DeploymentRequestJson
+      response: DeploymentJson
+    }
+    /** Inspect a deployment. With `after`, wait a few seconds for a `Version` greater than that. */
+    'GET /skein/deployments/{id}': {
+      access: 'read'
+      query: { after?: string }
+      response: DeploymentJson
+    }
+    /** Cancel a deployment. With `interrupt`, Swarm's rules only skip its waits, as for Ctrl-C. */
+    'POST /skein/deployments/{id}/cancel': { access: 'change'; query: { interrupt?: string } }
     /** Deploy a stack file. */
     'POST /skein/stacks/{name}/deploy': {
       access: 'change'

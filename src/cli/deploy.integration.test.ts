@@ -12,6 +12,7 @@ import { manager, runInProcess } from './testing/skein.ts'
 import { LazyStacks } from '../stack/lazy-stacks.ts'
 import { systemClock } from '../base/clock.ts'
 import { silentLogger } from '../base/log.ts'
+import { DEPLOYMENT_TABLES } from '../store/tables/deployments.ts'
 import { TABLES, tableNames } from '../store/tables.ts'
 
 async function setUp(t: ExecutionContext, project: object) {
@@ -38,13 +39,15 @@ async function setUp(t: ExecutionContext, project: object) {
     return out + err
   }
   const versions = () =>
-    tableNames(TABLES).flatMap((table) => store.list(table).map(({ meta }) => meta.version))
+    tableNames(TABLES)
+      .filter((table) => !DEPLOYMENT_TABLES.has(table))
+      .flatMap((table) => store.list(table).map(({ meta }) => meta.version))
   return { fixture, store, file, write, run, versions }
 }
 
 const WEB = { image: 'web:1' }
 
-test('it shows what changes, and a second run writes nothing', async (t) => {
+test('it shows what changes, and a second run writes only its record', async (t) => {
   const nightly = { mode: 'replicated-job', labels: { 'skein.schedule': '0 3 * * *' } }
   const { write, run, versions } = await setUp(t, {
     services: {

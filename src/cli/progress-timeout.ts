@@ -1,4 +1,5 @@
 /** The `--detach` and `--timeout` flags of the commands that wait for services. */
+import type { DeploymentSettings } from '../api/stacks/deployment-json.ts'
 import { TIMEOUT_DEFAULT_MS } from '../stack/progress/progress-timeout.ts'
 import type { Arguments } from './parser/arguments.ts'
 import type { Flag } from './parser/command.ts'
@@ -17,7 +18,7 @@ export const DETACH_SERVICES_FLAG: Flag = {
 
 export const DEPLOY_DETACH_FLAG: Flag = {
   ...DETACH_FLAG,
-  help: 'Exit immediately instead of waiting for dependencies and for the services to converge',
+  help: 'Exit without waiting; the swarm still waits for the conditions of depends_on',
 }
 
 export const TIMEOUT_FLAG: Flag = {
@@ -37,4 +38,10 @@ export const DEPLOY_TIMEOUT_FLAG: Flag = {
 export function progressTimeoutMs(args: Arguments): number {
   const timeoutNs = args.number('timeout', 'duration')
   return timeoutNs === undefined ? TIMEOUT_DEFAULT_MS : timeoutNs / 1e6
+}
+
+/** With `--detach`, only the gates are waited for, and it is the swarm that waits. */
+export function deploymentSettings(args: Arguments): DeploymentSettings {
+  const Detached = args.flag('detach')
+  return { Waits: Detached ? 'gates' : 'all', Detached, TimeoutMs: progressTimeoutMs(args) }
 }

@@ -3,7 +3,6 @@
  * then stay up for the update's monitor period (5 s by default). Waiting ends early if a service
  * can no longer converge. Ctrl-C stops waiting but leaves the services running.
  */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { printableLine } from '../base/printable.ts'
 import { SwarmApi } from '../client/swarm-api.ts'
 import { fetchLines } from './fetch-text.ts'
@@ -12,14 +11,11 @@ import { scheduleLine } from './output/schedule-text.ts'
 import type { Arguments } from './parser/arguments.ts'
 import type { CommandContext } from './parser/command.ts'
 import { Screen } from './progress-screen.ts'
-import {
-  fetchProgress,
-  isRollingBack,
-  monitorMs,
-  progressLine,
-} from '../stack/progress/progress-state.ts'
+import { isRollingBack, progressLine } from '../stack/progress/progress-state.ts'
 import type { ProgressOptions, ServiceProgress } from '../stack/progress/progress-state.ts'
-import { ProgressTimeout } from '../stack/progress/progress-timeout.ts'
+import { keepsTryingText } from '../stack/progress/progress-timeout.ts'
+import { watchServices, type Observation } from '../stack/progress/service-watch.ts'
+import { convergenceResult, type DeploymentResult } from '../stack/result.ts'
 import { progressTimeoutMs } from './progress-timeout.ts'
 import { taskNotice, taskReason } from '../api/problems/task-history.ts'
 import type { TaskJson } from '../api/services/task-json.ts'
@@ -29,12 +25,6 @@ import {
   needsPromotion,
   promotionLines,
 } from '../stack/progress/canary-progress.ts'
-
-/** Interval between polls of the daemon. */
-const POLL_INTERVAL_MS = 100
-
-/** Makes polls less frequent once each one lists more than 500 tasks and nodes. */
-const POLLED_OBJECTS_PER_MS = 5
 
 /** Maximum number of tasks that are shown on separate lines. */
 const TASK_LINES_MAX = 20
@@ -52,6 +42,8 @@ interface WaitOptions extends ProgressOptions {
   readonly stack?: string
   /** Returns the lines to display. The first is the summary. */
   lines(services: readonly ServiceProgress[], nowMs: number): readonly string[]
+  /** Has the last word on the result, which is undefined while the wait continues. */
+  judge?(own: DeploymentResult | undefined): Promise<DeploymentResult | undefined>
 }
 
 /** Waits for one service, as configured by `--quiet` and `--timeout`. Resolves to the exit code. */
@@ -107,23 +99,18 @@ export class ConvergenceWait {
   readonly #options: WaitOptions
   readonly #api: SwarmApi
   readonly #screen: Screen
-  readonly #timeout: ProgressTimeout
   /**
    * The description of each failed service's task, by service ID. It is fetched when the failure is
    * first seen, because the task may be deleted before a rollback ends.
    */
   readonly #failedTasks = new Map<string, readonly string[]>()
   #services: readonly ServiceProgress[] = []
-  #pollIntervalMs = POLL_INTERVAL_MS
-  /** The tasks with which the services converged, and since when they have been unchanged. */
-  #stable: { readonly taskIds: string; readonly sinceMs: number } | undefined
 
   constructor(context: CommandContext, options: WaitOptions) {
     this.#context = context
     this.#options = options
     this.#api = new SwarmApi(context.client)
     this.#screen = new Screen(context.console, options.quiet)
-    this.#timeout = new ProgressTimeout(context.now(), options.timeoutMs)
   }
 
   /**
@@ -132,56 +119,66 @@ export class ConvergenceWait {
    * After Ctrl-C, it resolves to 0 unless a service has already failed.
    */
   async run(): Promise<number> {
-    const signal = this.#context.interruption()
+    const [context, options] = [this.#context, this.#options]
+    const signal = context.interruption()
     try {
-      for (;;) {
-        signal.throwIfAborted()
-        const exitCode = await this.#poll()
-        if (exitCode !== undefined) return exitCode
-        await sleep(this.#pollIntervalMs, undefined, { signal })
+      for await (const observation of watchServices(context, options, signal)) {
+        await this.#show(observation)
+        const own = convergenceResult(observation, { ...options, nowMs: context.now() })
+        const result = options.judge === undefined ? own : await options.judge(own)
+        if (result !== undefined) return this.#report(result)
       }
     } catch (error) {
       this.#screen.finish()
       if (!signal.aborted) throw error
-      const hasFailed = this.#reportFailures()
-      const { summary } = this.#screen
-      this.#printErrors([
-        `Operation continuing in background${summary === '' ? '' : ` (${summary})`}.`,
-        `Use \`${this.#tasksCommand()}\` to check progress.`,
-        ...waitingHints(this.#services),
-      ])
-      return hasFailed ? 1 : 0
     }
+    return this.#reportInterruption()
   }
 
-  /** Resolves to the exit code, or to undefined if the result is not final yet. */
-  async #poll(): Promise<number | undefined> {
-    const options = this.#options
-    const { services, tasks, nodes } = await fetchProgress(this.#api, options.ids, options)
+  async #show({ state, remainingMs, services, tasks, nodes }: Observation): Promise<void> {
     this.#services = services
-    const objects = tasks.length + nodes.length
-    this.#pollIntervalMs = Math.max(POLL_INTERVAL_MS, objects / POLLED_OBJECTS_PER_MS)
     const nowMs = this.#context.now()
     // Scripts may read the progress lines, so only a terminal gets the hints while it waits.
     const hints = this.#context.console.isTerminal ? waitingHints(services) : []
-    this.#screen.show([...options.lines(services, nowMs), ...hints])
+    this.#screen.show([...this.#options.lines(services, nowMs), ...hints])
     this.#screen.showFetches(fetchLines(tasks, nodes), nowMs)
     await this.#describeNewFailures()
-    const failures = services.flatMap(({ failure }) => failure ?? [])
-    if (failures.length > 0 && failures.every(({ isSettled }) => isSettled)) return this.#fail()
-    if (services.every(({ service, isConverged }) => isConverged || needsPromotion(service)))
-      return this.#verify(nowMs)
-    this.#stable = undefined
-    const done = services.reduce((sum, progress) => sum + progress.done, 0)
-    const snapshot = { services: services.map(({ service }) => service), tasks, done }
-    if (!this.#timeout.hasExpired(nowMs, snapshot)) return undefined
+    if (state !== 'verifying') return
+    const seconds = Math.ceil(remainingMs / 1000)
+    const text = `Waiting ${seconds} seconds to verify that tasks are stable...`
+    this.#screen.showVerification(text, { isCountdown: true })
+  }
+
+  /** Prints a result, and returns its exit code. */
+  #report({ Kind: kind, Reasons: reasons }: DeploymentResult): number {
+    if (kind === 'ready' || kind === 'unpromoted') return this.#succeed(kind, reasons)
     this.#screen.finish()
-    this.#reportFailures()
-    const incomplete = services.filter(({ isConverged }) => !isConverged)
-    const lines = incomplete.map((progress) => progressLine(progress, nowMs))
-    this.#context.console.writeError(this.#timeout.message(lines, this.#tasksCommand()))
-    this.#printErrors(waitingHints(incomplete))
+    const hasFailures = this.#reportFailures()
+    const incomplete = this.#services.filter(({ failure, isConverged }) => !failure && !isConverged)
+    if (kind === 'failed' && hasFailures) {
+      const nowMs = this.#context.now()
+      this.#printErrors(incomplete.map((each) => `Still in progress: ${progressLine(each, nowMs)}`))
+    } else this.#printErrors(reasons)
+    if (kind === 'undelivered')
+      this.#printErrors([
+        `Stack ${this.#options.stack} is deployed, but does not work as its file says.`,
+      ])
+    if (kind === 'timed-out') {
+      this.#printErrors([keepsTryingText(this.#tasksCommand()), ...waitingHints(incomplete)])
+    }
     return 1
+  }
+
+  #reportInterruption(): number {
+    this.#screen.finish()
+    const hasFailed = this.#reportFailures()
+    const { summary } = this.#screen
+    this.#printErrors([
+      `Operation continuing in background${summary === '' ? '' : ` (${summary})`}.`,
+      `Use \`${this.#tasksCommand()}\` to check progress.`,
+      ...waitingHints(this.#services),
+    ])
+    return hasFailed ? 1 : 0
   }
 
   async #describeNewFailures(): Promise<void> {
@@ -192,40 +189,24 @@ export class ConvergenceWait {
     }
   }
 
-  /** Counts down the monitor period, and returns the exit code when it is over. */
-  #verify(nowMs: number): number | undefined {
+  #succeed(kind: 'ready' | 'unpromoted', problems: readonly string[]): number {
     const services = this.#services
-    const taskIds = services.flatMap(({ slots }) => slots.map(({ ID }) => ID))
-    const key = taskIds.toSorted().join(' ')
-    if (this.#stable?.taskIds !== key) this.#stable = { taskIds: key, sinceMs: nowMs }
-    const remainingMs = Math.max(...services.map(monitorMs)) - (nowMs - this.#stable.sinceMs)
-    if (remainingMs > 0) {
-      const seconds = Math.ceil(remainingMs / 1000)
-      const text = `Waiting ${seconds} seconds to verify that tasks are stable...`
-      this.#screen.showVerification(text, { isCountdown: true })
-      return undefined
-    }
     const { stack } = this.#options
     const noun = services.length === 1 ? 'Service' : 'Services'
     const subject = stack === undefined ? `${noun} ${this.#serviceNames(', ')}` : `Stack ${stack}`
     const unpromoted = services.map(({ service }) => service).filter(needsPromotion)
-    if (unpromoted.length > 0) {
+    if (kind === 'unpromoted') {
       this.#screen.showVerification(`${subject} awaiting promotion`, { isCountdown: false })
     } else if (services.every(({ service }) => service.SkeinHold === undefined)) {
       this.#screen.showVerification(`${subject} converged`, { isCountdown: false })
     }
     this.#screen.finish()
-    this.#printErrors([...services.flatMap(warningLines), ...unpromoted.flatMap(promotionLines)])
-    return unpromoted.length > 0 ? EXIT_AWAITING_PROMOTION : 0
-  }
-
-  #fail(): number {
-    this.#screen.finish()
-    this.#reportFailures()
-    const nowMs = this.#context.now()
-    const others = this.#services.filter(({ failure, isConverged }) => !failure && !isConverged)
-    this.#printErrors(others.map((other) => `Still in progress: ${progressLine(other, nowMs)}`))
-    return 1
+    this.#printErrors([
+      ...services.flatMap(warningLines),
+      ...problems.map((problem) => `WARNING: ${problem}`),
+      ...unpromoted.flatMap(promotionLines),
+    ])
+    return kind === 'unpromoted' ? EXIT_AWAITING_PROMOTION : 0
   }
 
   /** Prints the failures and returns whether there were any. */

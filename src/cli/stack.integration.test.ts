@@ -27,8 +27,8 @@ interface StackFixture {
   readonly write: (text: string) => Promise<string>
 }
 
-async function setUp(t: ExecutionContext): Promise<StackFixture> {
-  const fixture = await manager()
+async function setUp(t: ExecutionContext, format?: number): Promise<StackFixture> {
+  const fixture = await manager({}, format)
   const directory = await mkdtemp(join(tmpdir(), 'skein-stack-'))
   t.teardown(async () => {
     await fixture.close()
@@ -159,7 +159,8 @@ test('an invalid stack file is reported with its line number and changes nothing
 })
 
 test('if a dependency never becomes ready, its dependent service is deployed after a timeout', async (t) => {
-  const { run, write, exitCodes } = await setUp(t)
+  // In format 4, the client's clock times the waits.
+  const { run, write, exitCodes } = await setUp(t, 4)
   const unschedulable = 'deploy: {placement: {constraints: [node.id==x]}}'
   const path = await write(SHOP.replace('secrets: [key]', unschedulable))
   const output = await run(deploy, '--quiet', '-c', path, 'shop')
@@ -170,7 +171,10 @@ test('if a dependency never becomes ready, its dependent service is deployed aft
     /Creating service shop_web\n[^]*no task has started in the last 300s\.\nshop_db: 0 out of 1 tasks: .+\n/,
   )
   const stopped = await run(deploy, '--timeout=0', '-c', path, 'shop')
-  t.regex(stopped, /Operation continuing in background\.\nUse `skein stack ps shop` to check/)
+  t.regex(
+    stopped,
+    /Operation continuing in background \(.*\)\.\nUse `skein stack ps shop` to check/,
+  )
   t.deepEqual(exitCodes, [1, 0])
   t.regex(await run(services, 'shop'), /shop_db +replicated +0\/1[^]*shop_web +replicated +1\/1/)
 })
@@ -233,10 +237,10 @@ configs:
   big: {content: ${'x'.repeat(1_024_000)}}
 `
   assertLines(t, await problemsOf(stack, text), [
-    /^12: networks\.gone: network "gone" not found/,
-    /^16: secrets\.gone: secret "gone" not found.*skein secret create gone/,
     /^18: secrets\.lost\.file: .*lost\.txt: no such file/,
     /^6: services\.typo\.networks\.tree: the network "tree" is not defined/,
+    /^12: networks\.gone: network "gone" not found/,
+    /^16: secrets\.gone: secret "gone" not found.*skein secret create gone/,
     /^11: networks\.two: .*172\.30\.1\.0\/24 overlaps with 172\.30\.0\.0\/16/,
     /^14: secrets\.key: .*content cannot be changed/,
     /^20: configs\.big: .*less than 1024000 bytes/,
@@ -368,7 +372,7 @@ test('a stack is deployed with a warning if the daemon cannot validate it', asyn
   const server = createServer((request, response) => {
     const { method, url: path = '', headers } = request
     if (method !== 'GET') paths.push(path.replace(/^\/v[\d.]+/, ''))
-    if (path.endsWith('/skein/validate')) {
+    if (path.includes('/skein/')) {
       request.resume()
       response.writeHead(404).end('{"message":"page not found"}')
       return

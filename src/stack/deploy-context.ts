@@ -6,10 +6,15 @@ export interface DeployContext {
   /** Reports progress. Like a warning, the text has no line end. */
   print(line: string): void
   warn(text: string): void
-  /** Returns the wall-clock time in milliseconds. */
+  /** Returns the time in milliseconds. */
   now(): number
   /** Returns a signal that ends the waits for dependencies. */
   interruption(): AbortSignal
+  /**
+   * Waits between polls, in place of a timer. If it knows when the swarm changes, it may return
+   * sooner than `delayMs`, or wait for up to `limitMs`.
+   */
+  readonly pause?: (delayMs: number, limitMs: number) => Promise<void>
 }
 
 /** The images that are built as part of a deployment. */
@@ -19,6 +24,6 @@ export interface ImageBuilds {
   skip(): void
   /** Whether this deployment builds an image with this name. */
   includes(image: string): boolean
-  /** Rejects if the name no longer refers to the image that was built. */
-  checkUnchanged(image: string): Promise<void>
+  /** Returns the digest of an image that has been built, unless the name is not one of those. */
+  digestOf(image: string): string | undefined
 }

@@ -1,5 +1,5 @@
 /**
- * Orders a plan so that a deployment that stops at a gate (`dependency-waiter.ts`) leaves the old
+ * Orders a plan so that a deployment that stops at a gate (`step-waits.ts`) leaves the old
  * services working: they keep their ports, and nothing that they may still use has been pruned.
  */
 import type { ServiceJson } from '../api/services/service-json.ts'

@@ -9,8 +9,6 @@ import type { ServiceJson } from '../api/services/service-json.ts'
 import type { SecretOrConfigJson } from '../api/secrets/secret-json.ts'
 import type { NetworkJson } from '../api/networks/network-json.ts'
 import { nameList } from '../base/wording.ts'
-import type { LoadedStack } from '../compose/load.ts'
-import { nameInSwarm } from '../compose/stack-names.ts'
 
 /** The two kinds of objects that appear as files in containers. */
 export const SECRET_AND_CONFIG_KINDS = ['secrets', 'configs'] as const
@@ -39,18 +37,6 @@ export async function fetchStackObjects(api: SwarmApi, stack: string): Promise<S
     api.secretsOrConfigs('configs', query),
   ])
   return { services, networks, secrets, configs }
-}
-
-/** Returns the services that have left the files. Compose spares those whose profile is off. */
-export function leftoverServices(
-  { stack, disabledServices }: LoadedStack,
-  name: string,
-  existing: readonly ServiceJson[],
-): ServiceJson[] {
-  const spared = stack.dialect === 'compose' ? disabledServices : []
-  const keys = [...Object.keys(stack.services), ...spared]
-  const declared = new Set(keys.map((key) => nameInSwarm(name, key)))
-  return existing.filter(({ Spec }) => !declared.has(Spec.Name))
 }
 
 export function leftoverWarning(leftovers: readonly ServiceJson[]): string {

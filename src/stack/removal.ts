@@ -4,6 +4,7 @@ import { ApiError } from '../client/connection.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import type { DeployContext } from './deploy-context.ts'
 import { SECRET_AND_CONFIG_KINDS, fetchStackObjects, stackFilters } from './objects.ts'
+import { RecordedDeployment, fetchHistory, hasEnded } from './recorded-deployment.ts'
 
 /**
  * How long to wait for tasks to stop. The wait needs a limit because a node that is down never
@@ -38,6 +39,7 @@ export async function removeStack(
   options: { readonly detach: boolean },
 ): Promise<boolean> {
   const api = new SwarmApi(context.client)
+  await cancelDeployments(context, stack)
   const found = await fetchStackObjects(api, stack)
   const services = found.services.map(({ ID, Spec }) => {
     return { kind: 'service', path: `/services/${ID}`, name: Spec.Name }
@@ -61,6 +63,15 @@ export async function removeStack(
   if (!options.detach) await waitForTasks(context, api, stack)
   failures += await removeAll(context, networks)
   return failures === 0
+}
+
+/** A deployment that continued would create the stack again. The newest is cancelled first. */
+async function cancelDeployments(context: DeployContext, stack: string): Promise<void> {
+  const { Deployments: deployments } = await fetchHistory(context.client, stack)
+  for (const json of deployments.filter((each) => !hasEnded(each))) {
+    context.print(`Cancelling deployment ${json.Number} of ${stack}`)
+    await new RecordedDeployment({ ...context, print() {}, warn() {} }, json).cancel()
+  }
 }
 
 /** Resolves to the number of objects that could not be removed. */

@@ -1,6 +1,7 @@
 /** The steps that a deployment consists of. */
 import type { SecretOrConfigJson } from '../api/secrets/secret-json.ts'
 import type { ServiceJson } from '../api/services/service-json.ts'
+import type { DesiredService } from '../api/stacks/deployment-json.ts'
 import type { Path } from '../compose/errors.ts'
 import type { SecretOrConfigBody } from '../compose/specs/object-specs.ts'
 import type { Dependency } from '../compose/start-order.ts'
@@ -30,6 +31,7 @@ export type Step = { readonly path: Path } & (
       /** The name in the stack file. */
       readonly name: string
       readonly dependencies: readonly Dependency[]
+      readonly service: DesiredService
       /** Secrets and configs that do not exist yet have an empty ID. */
       readonly spec: ServiceSpec
       readonly current: ServiceJson | undefined

@@ -1,10 +1,9 @@
 /** Handles an unchanged Compose service whose containers have all stopped. */
-import { hasEnded, isJob } from '../api/problems/task-history.ts'
+import { hasEnded, hasFailed, isJob } from '../api/problems/task-history.ts'
 import { at } from '../base/assert.ts'
 import { SwarmApi } from '../client/swarm-api.ts'
-import { needsForcedRetry } from './dependency-waiter.ts'
 import type { DeployContext } from './deploy-context.ts'
-import { fetchProgress } from './progress/progress-state.ts'
+import { fetchProgress, type ServiceProgress } from './progress/progress-state.ts'
 import { nextForceUpdate } from '../client/service-changes.ts'
 
 /** Retries a failed service. One that has succeeded may be a one-off task, so it is only named. */
@@ -24,4 +23,10 @@ export async function retryIfStopped(context: DeployContext, id: string): Promis
         `"restart: always". To start it once more: skein service update --force ${name}`,
     )
   }
+}
+
+/** Whether a service has failed, and may have no restart attempts left. */
+export function needsForcedRetry({ service, slots }: ServiceProgress): boolean {
+  const { Condition, MaxAttempts = 0 } = service.Spec.TaskTemplate.RestartPolicy ?? {}
+  return !isJob(service) && (Condition === 'none' || MaxAttempts > 0) && slots.some(hasFailed)
 }

@@ -2,7 +2,6 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Step as ApiStep } from '../api/dry-run/steps.ts'
 import { invalidArgument } from '../base/errors.ts'
-import type { LoadedStack } from '../compose/load.ts'
 import { OFFLINE_ADVICE, withoutOfflineAdvice } from '../formats/missing-image.ts'
 import type { ServiceSpec } from '../store/specs/spec.ts'
 import { ApiError, type ApiClient } from '../client/connection.ts'
@@ -35,9 +34,8 @@ export interface Rejection {
 /** How a service will be deployed, which decides whether the swarm's policy admits it. */
 export type ServiceRequest = (step: Extract<Step, { type: 'service' }>) => Pick<
   ApiStep,
-  'Query' | 'RegistryAuth' | 'NeedsImage'
+  'NeedsImage'
 > & {
-  readonly spec: ServiceSpec
   /** Whether its image has yet to be built or signed, so that the policy cannot judge it. */
   readonly awaitsBuild: boolean
 }
@@ -55,7 +53,6 @@ export async function assertSupportsCompose(api: SwarmApi): Promise<void> {
 /** @throws INVALID_ARGUMENT with one line for each problem */
 export async function validatePlan(
   client: ApiClient,
-  loaded: LoadedStack,
   plan: StackPlan,
   requestOf: ServiceRequest,
 ): Promise<void> {
@@ -64,7 +61,7 @@ export async function validatePlan(
     ({ step, status }) =>
       !(status === 403 && step.type === 'service' && requestOf(step).awaitsBuild),
   )
-  const errors = [...plan.problems, ...rejections.map((item) => rejectionError(loaded, item))]
+  const errors = [...plan.problems, ...rejections.map((item) => rejectionError(plan, item))]
   if (errors.length === 0) return
   const lines = new Set(errors.map(({ message }) => message))
   if (rejections.some(({ lacksImage }) => lacksImage)) lines.add(MISSING_IMAGES_ADVICE)
@@ -72,7 +69,7 @@ export async function validatePlan(
 }
 
 /** Builds an error that names the step's file and line, with advice where the daemon has none. */
-export function rejectionError({ errorAt }: LoadedStack, rejection: Rejection): Error {
+export function rejectionError({ errorAt }: StackPlan, rejection: Rejection): Error {
   if (rejection.lacksImage === true) {
     return errorAt([...rejection.step.path, 'image'], withoutOfflineAdvice(rejection.message))
   }
@@ -152,14 +149,17 @@ function stepJson(step: Step, plan: StackPlan, requestOf: ServiceRequest): ApiSt
   const isService = step.type === 'release'
   const action = step.current === undefined ? 'create' : `${step.current.ID}/update`
   if (step.type === 'service') {
-    const { spec, Query, RegistryAuth, NeedsImage } = requestOf(step)
-    const Body = withoutUnusable(spec, plan)
+    const { NeedsImage } = requestOf(step)
+    const { RegistryAuth } = step.service
+    const Query = { ...step.service.Query, skipUnchangedJob: '1' }
+    const Body = withoutUnusable(step.spec, plan)
     return { Method: 'POST', Path: `/services/${action}`, Query, RegistryAuth, NeedsImage, Body }
   }
+  const { Rotate: rotate } = plan.desired
   return {
     Method: 'POST',
     Path: `/${isService ? 'services' : step.type}/${action}`,
-    ...(isService ? {} : { Query: plan.rotate ? { rotate: plan.rotate } : { keepRotated: '1' } }),
+    ...(isService ? {} : { Query: rotate ? { rotate } : { keepRotated: '1' } }),
     Body: isService ? withoutUnusable(step.spec, plan) : step.spec,
   }
 }

@@ -179,6 +179,8 @@ const FIRST_FORMATS = {
   standbyBackups: 5,
   /** The leader can ask a standby to take over. An older node would never answer. */
   requestedTakeovers: 5,
+  /** The store has the deployments of stacks, which the leader carries out. */
+  deployments: 5,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

@@ -19,6 +19,7 @@ import { bundles } from './tables/bundles.ts'
 import { channels, rollbackPoints } from './tables/channels.ts'
 import { cluster } from './tables/cluster.ts'
 import { configs } from './tables/configs.ts'
+import { deploymentData, deployments } from './tables/deployments.ts'
 import { exposures } from './tables/exposures.ts'
 import { identityAuthority } from './tables/identity-authority.ts'
 import { imageCopies } from './tables/image-copies.ts'
@@ -67,6 +68,8 @@ export const TABLES = {
   channels,
   rollbackPoints,
   exposures,
+  deployments,
+  deploymentData,
 }
 
 export type TableName = keyof typeof TABLES

@@ -52,8 +52,15 @@ export async function pinImage(
     return { spec, warnings: isSameDigest ? originWarnings(components, name, found) : [] }
   }
   if (image === '' || image.includes('@') || IMAGE_ID.test(image)) return { spec, warnings: [] }
-  const resolved = await tryResolveImage(components, image, options)
+  // A Skein extension for deployments. Unlike a pinned image, this one gets its platforms.
+  const wanted = request.query.get('imageDigest')
+  const reference = wanted === null ? image : `${image}@${wanted}`
+  const resolved = await tryResolveImage(components, reference, options)
   if (resolved === undefined || isSwarmError(resolved)) {
+    if (wanted !== null) {
+      const TaskTemplate = pinTemplate(template, { digest: wanted, platforms: [] })
+      return { spec: { ...spec, TaskTemplate }, warnings: [] }
+    }
     return { spec, warnings: [unknownImageWarning(components, image, { lookup, error: resolved })] }
   }
   const pinned = { ...spec, TaskTemplate: pinTemplate(template, resolved) }
@@ -80,7 +87,10 @@ function withSupportedPlatforms(components: ApiComponents, spec: ServiceSpec): S
 }
 
 /** Returns the template with the image's digest and platforms filled in. */
-export function pinTemplate(template: TaskSpec, { digest, platforms }: ResolvedImage): TaskSpec {
+export function pinTemplate(
+  template: TaskSpec,
+  { digest, platforms }: Pick<ResolvedImage, 'platforms'> & { readonly digest: string },
+): TaskSpec {
   const { ContainerSpec, Placement = {} } = template
   const image = ContainerSpec.Image
   const isPinned = image.includes('@') || IMAGE_ID.test(image)

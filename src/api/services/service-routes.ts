@@ -220,7 +220,11 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const at = wallTimeText(components.clock.wallMs())
   const minimumFormat = formatForLabels(spec.Labels, service.spec.Labels)
   const { change } = requireWriter(components, request, { minimumFormat })
-  await change(() => updateService(store, { id: service.id, version, spec, rollback, at }))
+  // A Skein extension for the rollback of a stack.
+  const skipsRun = flag(request, 'skipRun')
+  await change(() =>
+    updateService(store, { id: service.id, version, spec, rollback, skipsRun, at }),
+  )
   return json({ Warnings })
 }
 

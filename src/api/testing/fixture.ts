@@ -32,6 +32,8 @@ import type {
   SwarmUpgrade,
 } from '../../cluster/interfaces.ts'
 import * as features from '../../daemon/features.ts'
+import { addDeploymentLoop } from '../../features/deployments/feature.ts'
+import { FakeLeadership, testLoops } from '../../store/testing/loops.ts'
 import { createApiServer } from '../server.ts'
 import { MemoryImages } from './memory-images.ts'
 import { startSimpleOrchestrator } from './simple-orchestrator.ts'
@@ -308,12 +310,14 @@ export interface ApiFixture {
   readonly components: RouteComponents
   readonly socketPath: string
   readonly connect: RouteComponents['connect']
+  /** Decides whether this node carries out deployments. */
+  readonly leadership: FakeLeadership
   close(): Promise<void>
 }
 
 /**
  * Starts a server on a socket in a temporary directory. It has the routes of every feature, but
- * opens no feature, so `extra` must include the components of those that the test calls.
+ * opens only `deployments`, so `extra` must include the components of others that the test calls.
  */
 export async function startFixture(
   extra: Partial<ApiComponents> & Readonly<Record<string, unknown>> = {},
@@ -357,16 +361,32 @@ export async function startFixture(
   }
   const stop = startSimpleOrchestrator(swarm)
   const server = await createApiServer(components, { socketPath })
+  const leadership = new FakeLeadership()
+  const loops = startDeployments(components, swarm, leadership)
   return {
     swarm,
     images,
     components,
     socketPath,
     connect: components.connect,
+    leadership,
     close: async () => {
       stop()
+      await loops[Symbol.asyncDispose]()
       await server.close()
       await rm(directory, { recursive: true, force: true })
     },
   }
+}
+
+function startDeployments(
+  components: RouteComponents,
+  swarm: LocalSwarm,
+  raft: FakeLeadership,
+): AsyncDisposable {
+  const { store, proposer } = components.context() ?? swarm
+  const loops = testLoops({ store, clock: components.clock, raft })
+  const listening = Promise.resolve(components.connect)
+  addDeploymentLoop({ ...components, store, proposer, loops, listening })
+  return loops
 }

@@ -14,7 +14,7 @@ const CORE = `
   /containers/json /containers/{name}/json /containers/{name}/top /containers/{name}/stats
   /containers/{name}/changes /containers/{name}/logs /exec/{id}/json
   /skein/services/{id}/last-update /skein/stacks/{name}/definition
-  /skein/stacks/{name}/logs
+  /skein/stacks/{name}/logs /skein/stacks/{name}/deployments /skein/deployments/{id}
   /skein/stats /skein/stats/history
   /skein/mesh /skein/nodes/{id}/storage /skein/images
   /skein/volumes /skein/volumes/{name}/locations /skein/nodes/{node}/volumes

@@ -10,6 +10,7 @@ import {
   deployStack,
   parseDeployOptions,
 } from '../stack/deploy-stack.ts'
+import { DEPLOY_DETACH_FLAG } from '../progress-timeout.ts'
 import { SIGNING_FLAGS } from '../signing/flags.ts'
 
 const FLAGS: readonly Flag[] = [
@@ -49,7 +50,7 @@ export const deploy: Command = withDryRun({
   ],
   minimum: 0,
   maximum: 1,
-  flags: [...DEPLOY_FLAGS, ...FLAGS],
+  flags: [...DEPLOY_FLAGS, DEPLOY_DETACH_FLAG, ...FLAGS],
   async run(context, args) {
     const { name, files, loaded } = loadProject({
       access: localFiles,

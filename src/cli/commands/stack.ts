@@ -21,6 +21,7 @@ import { printRows } from '../output/table.ts'
 import { printServices } from './service/service-list.ts'
 import { TASK_FLAGS, printTasks } from './service/tasks.ts'
 import { builderFlag } from '../flags/builder-flag.ts'
+import { DETACH_FLAG } from '../progress-timeout.ts'
 import { withDryRun } from '../dry-run/command.ts'
 import {
   DEPLOY_FLAGS,
@@ -75,10 +76,16 @@ export const deploy: Command = withDryRun({
     },
     builderFlag('node'),
     ...DEPLOY_FLAGS,
+    {
+      ...DETACH_FLAG,
+      help: 'Exit immediately instead of waiting for dependencies and for the services to converge',
+    },
   ],
   async run(context, args) {
     const options = parseDeployOptions(context, args, args.positionals[0] ?? '')
-    return await deployStack(context, args, loadStackFiles(context, args), options)
+    // As in Docker, --detach makes every change at once.
+    const settings = { ...options.settings, ...(args.flag('detach') && { Waits: 'none' as const }) }
+    return await deployStack(context, args, loadStackFiles(context, args), { ...options, settings })
   },
 })
 

@@ -138,6 +138,14 @@ export const service: Group = {
 export const stack: Group = {
   short: 'Manage Swarm stacks',
   entries: {
+    attach: {
+      short: "Follow a stack's last deployment to its end",
+      load: async () => (await import('../commands/stack-deployments.ts')).attach,
+    },
+    cancel: {
+      short: 'Stop an unfinished deployment of a stack',
+      load: async () => (await import('../commands/stack-deployments.ts')).cancel,
+    },
     config: {
       short: 'Output the final stack file, after merging and interpolation',
       load: async () => (await import('../commands/stack.ts')).config,
@@ -146,6 +154,10 @@ export const stack: Group = {
       short: 'Deploy a new stack or update an existing stack',
       aliases: ['up'],
       load: async () => (await import('../commands/stack.ts')).deploy,
+    },
+    history: {
+      short: 'List the last deployments of a stack',
+      load: async () => (await import('../commands/stack-deployments.ts')).history,
     },
     logs: {
       short: "Fetch the logs of a stack's services, merged by time",
@@ -164,6 +176,10 @@ export const stack: Group = {
       short: 'Remove one or more stacks',
       aliases: ['remove', 'down'],
       load: async () => (await import('../commands/stack.ts')).remove,
+    },
+    rollback: {
+      short: 'Return a stack to its version before the last deployment',
+      load: async () => (await import('../commands/stack-deployments.ts')).rollback,
     },
     services: {
       short: 'List the services in the stack',

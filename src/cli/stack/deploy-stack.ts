@@ -6,11 +6,11 @@ import { usageError } from '../parser/command.ts'
 import type { CommandContext, Flag } from '../parser/command.ts'
 import { registryAuthHeader } from '../client/docker-credentials.ts'
 import { parseBuilder } from '../flags/builder-flag.ts'
-import { DEPLOY_TIMEOUT_FLAG, DEPLOY_DETACH_FLAG, progressTimeoutMs } from '../progress-timeout.ts'
+import { DEPLOY_TIMEOUT_FLAG, deploymentSettings } from '../progress-timeout.ts'
 import type { DeployContext } from '../../stack/deploy-context.ts'
 import { Deployment, type DeployOptions } from '../../stack/deployment.ts'
 import { checkStackName } from '../../stack/objects.ts'
-import { waitForServices } from './progress.ts'
+import { followDeployment } from './progress.ts'
 import { checkUnbuiltImages } from './unbuilt-images.ts'
 import { featureHooks } from '../commands.ts'
 import { at } from '../../base/assert.ts'
@@ -31,7 +31,6 @@ const RESOLVE_CHOICES = ['always', 'changed', 'never'] as const
 
 export const DEPLOY_FLAGS: readonly Flag[] = [
   FILE_FLAG,
-  DEPLOY_DETACH_FLAG,
   { name: 'prune', kind: 'boolean', help: 'Prune services that are no longer referenced' },
   { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress progress output' },
   DEPLOY_TIMEOUT_FLAG,
@@ -71,24 +70,28 @@ export async function deployStack(
       await printChanges(reporting, named, { ...options, builds })
     await takePrecautions(context, plan, options)
   }
-  const ids = await new Deployment(reporting, named, {
+  const submission = await new Deployment(reporting, named, {
     ...options,
     builds,
     sign,
     beforeChanges,
-  }).run()
-  if (options.detach || ids.length === 0) return 0
-  return waitForServices(context, options.name, ids, {
+  }).start()
+  const { name: stack, settings } = options
+  return await followDeployment(reporting, submission, {
+    stack,
+    settings,
     quiet: args.flag('quiet'),
-    timeoutMs: options.timeoutMs,
   })
 }
 
 /** A preview and the deployment find the same warnings, which are printed once. */
 export function withReporting(context: CommandContext): CommandContext & DeployContext {
   const printed = new Set<string>()
+  // All phases share one signal, so that a Ctrl-C between two of them is not lost.
+  let signal: AbortSignal | undefined
   return {
     ...context,
+    interruption: () => (signal ??= context.interruption()),
     print: (line) => context.console.write(`${line}\n`),
     warn(text) {
       if (!printed.has(text)) context.console.writeError(`${text}\n`)
@@ -116,8 +119,7 @@ export function parseDeployOptions(
     registryAuth: args.flag('with-registry-auth')
       ? (image) => registryAuthHeader(image, environment)
       : undefined,
-    detach: args.flag('detach'),
-    timeoutMs: progressTimeoutMs(args),
+    settings: deploymentSettings(args),
     isDryRun: args.flag('dry-run'),
   }
 }

@@ -1,4 +1,7 @@
-/** Tests the conditions of `depends_on` with the real API and control plane, and simulated nodes. */
+/**
+ * Tests the conditions of `depends_on` with the real API and control plane, and simulated nodes.
+ * The swarm has format 4, so the steps run in the client, whose clock the tests control.
+ */
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import test from 'ava'
@@ -11,7 +14,7 @@ import { manager } from '../testing/skein.ts'
 
 /** An image's name says what its tasks do. Those of other images keep running. */
 async function setUp(t: ExecutionContext, command = 'stack deploy') {
-  const swarm = new FakeSwarm()
+  const swarm = new FakeSwarm(1, 24, 4)
   await swarm.start(1)
   swarm.write([
     { type: 'create', table: 'managerKeys', object: { id: 'n0', box: new Uint8Array() } },

@@ -17,11 +17,9 @@ export async function printChanges(
   try {
     await new Deployment(silent, loaded, {
       ...options,
-      detach: true,
-      isDryRun: true,
       isBuilt: true,
       needsImages: false,
-    }).run()
+    }).rehearse()
     const prediction = await client.predict()
     const lines = changeLines(prediction)
     context.print(lines.length === 0 ? 'No changes.' : 'Changes:')

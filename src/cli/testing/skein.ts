@@ -67,8 +67,12 @@ export function skein(fixture: ApiFixture, ...args: readonly string[]): Promise<
 }
 
 /** Starts an API server on a swarm manager that has the image `web:1`. */
-export async function manager(extra: Parameters<typeof startFixture>[0] = {}): Promise<ApiFixture> {
+export async function manager(
+  extra: Parameters<typeof startFixture>[0] = {},
+  format?: number,
+): Promise<ApiFixture> {
   const fixture = await startFixture(extra)
+  if (format !== undefined) fixture.swarm.format = format
   fixture.images.add('web:1')
   await fixture.swarm.init({
     listenAddress: '',

@@ -397,7 +397,7 @@ export function keyIdsOf({ ContainerSpec: container }: TaskSpec): readonly strin
 }
 
 /** The tables whose objects are {@link SealedContent}. */
-export const CONTENT_TABLES = ['secrets', 'webhooks', ...CHANNEL_TABLES] as const
+export const CONTENT_TABLES = ['secrets', 'webhooks', 'deploymentData', ...CHANNEL_TABLES] as const
 
 export function hasSealedContent(table: TableName): boolean {
   return CONTENT_TABLES.some((name) => name === table)

@@ -83,6 +83,8 @@ interface ServiceUpdate {
   readonly spec: ServiceSpec
   /** Rolls back to the previous spec and ignores `spec`. */
   readonly rollback?: boolean
+  /** Gives a replicated job the spec without running it. It then counts as complete. */
+  readonly skipsRun?: boolean
   /** Wall-clock time in RFC 3339 format, for display only. */
   readonly at: string
 }
@@ -129,7 +131,7 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
     ...rest,
     spec,
     updatedFrom: service.specVersion,
-    ...jobStateAfterUpdate(store, service, { spec, at: request.at }),
+    ...jobStateAfterUpdate(store, service, { ...request, spec }),
     ...(request.rollback === true
       ? { updateStatus: rollbackStatus }
       : updateFields(store, service, spec)),

@@ -142,7 +142,8 @@ function obsoleteVersions(store: StoreView, earlier: readonly StoredFile[]): Sto
   const specs = store
     .list('services')
     .flatMap(({ spec, previousSpec = spec }) => [spec, previousSpec])
-  const used = usedFileIds(store, specs)
+  const deployed = new Set(store.list('deploymentData').flatMap(({ fileIds }) => fileIds))
+  const used = usedFileIds(store, specs).union(deployed)
   return earlier
     .filter((file) => !used.has(file.id) && !(versionOf(file) === 1 && isInStack(file.spec)))
     .slice(0, REMOVALS_MAX)

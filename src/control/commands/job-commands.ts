@@ -18,7 +18,7 @@ import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { updateAction } from '../model/entry-size.ts'
-import { isJob, iterationOf, serviceMode } from '../model/service-mode.ts'
+import { isJob, iterationOf, jobSize, serviceMode } from '../model/service-mode.ts'
 import { shouldRun } from '../model/task-state.ts'
 import { holdAdvice, holdReason } from '../volumes/restored-volumes.ts'
 
@@ -38,8 +38,9 @@ export function initialJobState(spec: ServiceSpec): JobState {
 export function jobStateAfterUpdate(
   store: StoreView,
   service: Service,
-  { spec, at }: { readonly spec: ServiceSpec; readonly at: string },
+  update: { readonly spec: ServiceSpec; readonly at: string; readonly skipsRun?: boolean },
 ): JobState {
+  const { spec, at, skipsRun = false } = update
   if (!isJob(spec)) return {}
   const { scheduleStatus: status } = service
   const wasScheduled = status !== undefined && hasSchedule(service.spec.Labels)
@@ -52,7 +53,8 @@ export function jobStateAfterUpdate(
   // Correcting the constraints of a restored job that is waiting for its volumes must not trigger
   // another run.
   if (service.awaitedVolumes !== undefined) return withoutUndefined({ scheduleStatus: status })
-  return { jobStatus: { iteration: iterationOf(service) + 1, lastExecution: at } }
+  const skipped = skipsRun && { restored: { completed: jobSize(spec).completions } }
+  return { jobStatus: { iteration: iterationOf(service) + 1, lastExecution: at, ...skipped } }
 }
 
 /** A job that gets a schedule while it is running finishes that run. */

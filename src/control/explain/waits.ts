@@ -129,7 +129,8 @@ function jobWait({ store }: Plan, service: Service, tasks: readonly Task[]): Wai
     return { reason: `the job is between runs, and ${next}`, advice: forceUpdate(service) }
   }
   if (service.jobStatus?.restored !== undefined) {
-    const reason = 'the job was restored from a backup, and does not run again by itself'
+    const reason =
+      'the job was restored from a backup or rolled back, and does not run again by itself'
     return { reason, advice: forceUpdate(service) }
   }
   if (serviceMode(service.spec) !== 'replicated-job') return undefined

@@ -1,10 +1,13 @@
 /** Applies a planned bundle, for `bundle apply` and for channels. Each step can be repeated. */
+import { invalidArgument } from '../../base/errors.ts'
+import type { LoadedStack } from '../../compose/load.ts'
 import type { DeployContext } from '../../stack/deploy-context.ts'
-import { Deployment } from '../../stack/deployment.ts'
+import { Deployment, type Submission } from '../../stack/deployment.ts'
 import type { ProgressOptions } from './file/content.ts'
 import { importImages } from './file/import-images.ts'
 import { bundleName } from './manifest.ts'
 import type { BundlePlan } from './plan.ts'
+import { withFileNames } from './template/bundle-paths.ts'
 
 export function isIncomplete({ check }: BundlePlan): boolean {
   return check.Applied?.Incomplete === true
@@ -31,15 +34,18 @@ export async function importBundle(
 
 /**
  * Records the bundle with its trust metadata, and deploys its stack if necessary. The record then
- * stays incomplete. Resolves to the IDs of the stack's services.
+ * stays incomplete until the deployment has succeeded.
  */
 export async function deployBundle(
   context: DeployContext,
   plan: BundlePlan,
-): Promise<readonly string[]> {
+  id?: string,
+): Promise<Submission> {
   const Incomplete = needsDeployment(plan)
   await context.client.request('POST /skein/bundles', { body: { ...plan.offer, Incomplete } })
-  return Incomplete
-    ? await new Deployment(context, plan.loaded, plan.options).run()
-    : plan.serviceIds
+  if (!Incomplete) return { serviceIds: plan.serviceIds }
+  // The leader's messages are stored, so they must already have the names of the files.
+  const errorAt: LoadedStack['errorAt'] = (path, message) =>
+    invalidArgument(withFileNames(plan.loaded.errorAt(path, message).message))
+  return await new Deployment(context, { ...plan.loaded, errorAt }, { ...plan.options, id }).start()
 }

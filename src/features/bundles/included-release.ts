@@ -16,6 +16,8 @@ export interface ReleasePlan {
   readonly release?: RolloutRelease
   readonly notes: readonly string[]
   readonly problems: readonly string[]
+  /** Set if the bundle is a delta, and the swarm lacks the release that it builds on. */
+  readonly lacksBase?: boolean
 }
 
 interface Swarm {
@@ -45,6 +47,7 @@ export async function planRelease(bundle: Bundle, swarm: Swarm): Promise<Release
   const { catalogue } = verifyRepository(repositoryFiles(check.Repository))
   const problems = files.flatMap((file) => releaseProblem(catalogue, file) ?? [])
   if (files.length === 0) problems.push(`release ${version} has no executable for these nodes`)
+  const otherProblems = problems.length
   for (const file of files) {
     if (base === undefined || file.source.held === undefined) continue
     // The manager fetches a base that it lacks from a node that runs it.
@@ -63,6 +66,7 @@ export async function planRelease(bundle: Bundle, swarm: Swarm): Promise<Release
   return {
     release: { version, files },
     notes: [],
+    lacksBase: problems.length > otherProblems,
     problems: problems.map((problem) => `${problem}; ${SKIP_ADVICE}`),
   }
 }

@@ -4,6 +4,7 @@
  */
 import type { BundleCheckJson, BundleOfferJson } from './api-types.ts'
 import type { PredictionJson } from '../../api/dry-run/prediction-json.ts'
+import type { ServiceJson } from '../../api/services/service-json.ts'
 import { repositoryJson } from '../../trust/tuf/repository-json.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { verifyContent, type ProgressOptions } from './file/content.ts'
@@ -13,18 +14,17 @@ import { checkPlatforms, missingImages, withBundledImage } from './stack-images.
 import { withFileNames } from './template/bundle-paths.ts'
 import { loadSiteStack, type Site } from './template/site-stack.ts'
 import { ApiError } from '../../client/connection.ts'
-import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
+import { SwarmApi } from '../../client/swarm-api.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import type { DeployContext } from '../../stack/deploy-context.ts'
 import { Deployment, type DeployOptions } from '../../stack/deployment.ts'
-import { leftoverServices, leftoverWarning, stackFilters } from '../../stack/objects.ts'
-import { StackPlan } from '../../stack/plan.ts'
+import { leftoverWarning } from '../../stack/objects.ts'
 import { RecordingClient } from '../../stack/recording-client.ts'
 import { NOTHING_DEPLOYED } from '../../stack/validation.ts'
 import { CommandError } from '../../base/command-error.ts'
 import { planRelease, type ReleasePlan } from './included-release.ts'
 
-export interface PlanRequest extends Pick<DeployOptions, 'prune' | 'detach' | 'timeoutMs'> {
+export interface PlanRequest extends Pick<DeployOptions, 'prune' | 'settings'> {
   readonly verified: VerifiedBundle
   readonly site: Site
   /** The problems that were found while reading the site's files. */
@@ -44,26 +44,31 @@ export interface BundlePlan extends VerifiedBundle {
   /** The images that the manager lacks, or whose names will move. */
   readonly images: readonly string[]
   readonly prediction: PredictionJson
-  /** The IDs of the stack's services, which are empty for those that do not exist yet. */
+  /** The IDs of the stack's services that exist. */
   readonly serviceIds: readonly string[]
+  /** The services that have left the stack. */
+  readonly leftovers: readonly ServiceJson[]
   readonly release: ReleasePlan['release']
 }
 
 /** Lists everything that keeps a bundle from being applied. */
 export class PlanError extends CommandError {
   readonly problems: readonly string[]
+  /** See `ReleasePlan.lacksBase`. */
+  readonly lacksBase: boolean
 
-  constructor({ manifest }: Bundle, problems: readonly string[]) {
+  constructor({ manifest }: Bundle, problems: readonly string[], lacksBase = false) {
     const heading = `Bundle ${bundleName(manifest)} cannot be applied:`
     super([heading, ...problems.map((line) => `  ${line}`), 'Nothing was changed.'].join('\n'))
     this.problems = problems
+    this.lacksBase = lacksBase
   }
 }
 
 /** @throws PlanError, ApiError, INVALID_ARGUMENT */
 export async function planBundle(
   context: DeployContext,
-  { verified, site, siteProblems = [], skipsRelease, ...settings }: PlanRequest,
+  { verified, site, siteProblems = [], skipsRelease, prune, settings }: PlanRequest,
 ): Promise<BundlePlan> {
   const { bundle, offer, check } = verified
   const { client } = context
@@ -87,33 +92,33 @@ export async function planBundle(
   const images = await collect(problems, () => changedImages(context, bundle))
   const options: DeployOptions = {
     name,
-    ...settings,
+    prune,
+    settings: { ...settings, Bundle: bundle.digest },
     isDryRun: false,
     // Resolving a tag could contact a registry.
     resolveImage: 'never',
     pin: (spec) => withBundledImage(spec, content),
-    rotatesFiles: true,
+    isBundle: true,
   }
-  if (!isComplete) problems.push(...(await missingExternals(api, loaded, bundle)))
+  if (!isComplete)
+    problems.push(
+      ...(await missingExternals(new Deployment(context, loaded, options), loaded, bundle)),
+    )
   const rehearsal = isComplete
     ? await collect(problems, () => rehearse(context, { offer, loaded, options }))
     : undefined
   if (problems.length === 0 && images !== undefined && rehearsal !== undefined) {
     return { ...verified, loaded, options, images, release, ...rehearsal }
   }
-  throw new PlanError(bundle, [...new Set(problems)].map(withFileNames))
+  throw new PlanError(bundle, [...new Set(problems)].map(withFileNames), included.lacksBase)
 }
 
 /** Warns about the services that have left the stack, unless they are pruned. */
-export async function warnAboutLeftovers(
+export function warnAboutLeftovers(
   context: DeployContext,
-  { loaded, options }: BundlePlan,
-): Promise<void> {
-  if (options.prune) return
-  const query = filterQuery(stackFilters(options.name))
-  const services = await new SwarmApi(context.client).services(query)
-  const leftovers = leftoverServices(loaded, options.name, services)
-  if (leftovers.length > 0) context.warn(leftoverWarning(leftovers))
+  { leftovers, options }: BundlePlan,
+): void {
+  if (!options.prune && leftovers.length > 0) context.warn(leftoverWarning(leftovers))
 }
 
 /**
@@ -157,25 +162,22 @@ async function changedImages(
 async function rehearse(
   context: DeployContext,
   { offer, loaded, options }: Pick<BundlePlan, 'offer' | 'loaded' | 'options'>,
-): Promise<Pick<BundlePlan, 'prediction' | 'serviceIds'>> {
+): Promise<Pick<BundlePlan, 'prediction' | 'serviceIds' | 'leftovers'>> {
   const client = new RecordingClient(context.client)
   await client.request('POST /skein/bundles', { body: offer })
   const silent = { ...context, client, print: () => undefined }
-  const serviceIds = await new Deployment(silent, loaded, {
-    ...options,
-    detach: true,
-    isDryRun: true,
-  }).run()
-  return { prediction: await client.predict(), serviceIds }
+  const { leftovers, steps } = await new Deployment(silent, loaded, options).rehearse()
+  const serviceIds = steps.flatMap((step) => (step.type === 'service' && step.current?.ID) || [])
+  return { prediction: await client.predict(), serviceIds, leftovers }
 }
 
 /** The daemon cannot validate a stack that lacks a variable, but these can be looked up. */
 async function missingExternals(
-  api: SwarmApi,
+  deployment: Deployment,
   loaded: LoadedStack,
-  { manifest: { name, template } }: Bundle,
+  { manifest: { template } }: Bundle,
 ): Promise<string[]> {
-  const { unusable } = await StackPlan.create(api, loaded, { name, prune: false })
+  const { unusable } = (await deployment.plan({ loaded, uploads: new Map() })).plan
   const missing = [
     ...template.secrets
       .filter((item) => unusable.secrets.has(item.name))

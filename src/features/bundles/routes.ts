@@ -70,7 +70,8 @@ async function check(
   const files = repositoryFiles(Repository)
   const isIncomplete = Incomplete === true && features(store).incompleteBundles
   const offer = { manifest: Manifest, files, root: Root, allowsOlder: AllowOlder, isIncomplete }
-  const accepted = acceptBundle(store, offer, components.clock.wallMs())
+  const keepsPrevious = features(store).deployments
+  const accepted = acceptBundle(store, { ...offer, keepsPrevious }, components.clock.wallMs())
   const { actions, applied, repository, warnings } = accepted
   const reply = json<BundleCheckJson>({
     Applied: applied === undefined ? null : appliedJson(applied),

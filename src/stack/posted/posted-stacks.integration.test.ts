@@ -21,12 +21,15 @@ interface Setup {
   readonly serviceNames: () => string[]
 }
 
-async function setUp(t: ExecutionContext, clock = systemClock): Promise<Setup> {
+async function setUp(t: ExecutionContext, clock = systemClock, format?: number): Promise<Setup> {
   const stacks = new LazyStacks({ clock, log: silentLogger })
-  const fixture = await manager({
-    stacks,
-    callers: { identify: () => ({ user: 'ann', access: 'change' }) },
-  })
+  const fixture = await manager(
+    {
+      stacks,
+      callers: { identify: () => ({ user: 'ann', access: 'change' }) },
+    },
+    format,
+  )
   t.teardown(async () => {
     await fixture.close()
     await stacks[Symbol.asyncDispose]()
@@ -133,9 +136,9 @@ async function startStalled({ fixture }: Setup): Promise<{
 }
 
 test.serial(
-  'a deployment finishes after its client disconnects, and excludes a second one',
+  'a deployment finishes after its client disconnects, and in format 4 excludes a second one',
   async (t) => {
-    const setup = await setUp(t)
+    const setup = await setUp(t, systemClock, 4)
     const { resume, reply } = await startStalled(setup)
     reply.destroy()
     const second = await setup.post('deploy', shop('a'))
@@ -146,8 +149,8 @@ test.serial(
   },
 )
 
-test.serial('a deployment that the shutdown interrupts ends with an error line', async (t) => {
-  const setup = await setUp(t)
+test.serial('in format 4, a shutdown ends a deployment with an error line', async (t) => {
+  const setup = await setUp(t, systemClock, 4)
   const { resume, reply } = await startStalled(setup)
   const closed = setup.stacks[Symbol.asyncDispose]()
   resume()
@@ -159,10 +162,14 @@ test.serial('a deployment that the shutdown interrupts ends with an error line',
 
 test.serial('a dependency that times out ends a deployment with an error line', async (t) => {
   let nowMs = 0
-  const { post, serviceNames } = await setUp(t, {
-    ...systemClock,
-    wallMs: () => (nowMs += 150_000),
-  })
+  const { post, serviceNames } = await setUp(
+    t,
+    {
+      ...systemClock,
+      wallMs: () => (nowMs += 150_000),
+    },
+    4,
+  )
   const Content = `${WEB}    depends_on: {db: {condition: service_healthy}}
   db: {image: "web:1", deploy: {placement: {constraints: [node.id==x]}}}`
   const { text } = await post('deploy', { Content })

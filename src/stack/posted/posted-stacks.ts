@@ -1,7 +1,7 @@
 /**
  * Runs `stack deploy` inside the daemon, as a client of the API with the permissions of the user
- * who posted the file. A deployment outlives that user's connection, because stopping halfway would
- * leave a mix of old and new services. The daemon's shutdown does end it early.
+ * who posted the file. In a swarm that cannot record deployments, it also runs the steps. They then
+ * outlive that user's connection, but not this daemon.
  */
 import type { Duplex } from 'node:stream'
 import { redactError } from '../../api/access/reader-view.ts'
@@ -21,6 +21,7 @@ import { Deployment } from '../deployment.ts'
 import { describeStack } from '../edits/definition.ts'
 import { checkStackName } from '../objects.ts'
 import { TIMEOUT_DEFAULT_MS } from '../progress/progress-timeout.ts'
+import { RecordedDeployment, fetchHistory } from '../recorded-deployment.ts'
 import { RecordingClient } from '../recording-client.ts'
 import { loadInChild } from './loader-process.ts'
 import type { ClockAndLog } from '../../base/components.ts'
@@ -77,7 +78,8 @@ export class PostedStacks implements Stacks {
 
   async deploy(request: StackRequest, onLine: (line: DeployLineJson) => void): Promise<void> {
     const { name } = request
-    if (this.#deployments.has(name)) {
+    const { Recorded } = await fetchHistory(this.#client(request, request.signal), name)
+    if (!Recorded && this.#deployments.has(name)) {
       const message = `stack ${name} is already being deployed; try again when that has finished`
       throw new SwarmError('ALREADY_EXISTS', message)
     }
@@ -88,7 +90,8 @@ export class PostedStacks implements Stacks {
 
   /** Stops the deployments in progress before their next request. */
   async close(): Promise<void> {
-    const message = 'the daemon is stopping; deploy the stack again to complete it'
+    const message =
+      'the daemon is stopping; to see whether the deployment continues: skein stack history STACK'
     this.#closing.abort(new SwarmError('SHUTTING_DOWN', message))
     await Promise.allSettled(this.#deployments.values())
   }
@@ -152,12 +155,13 @@ export class PostedStacks implements Stacks {
       interruption: () => this.#closing.signal,
     }
     const isDryRun = output.client instanceof RecordingClient
-    const options = { name, prune, resolveImage: 'always', detach: isDryRun, isDryRun } as const
-    await new Deployment(context, loaded, {
+    const settings = { Waits: 'all', Detached: true, TimeoutMs: TIMEOUT_DEFAULT_MS } as const
+    const options = { name, prune, resolveImage: 'always', isDryRun, settings } as const
+    const submission = await new Deployment(context, loaded, {
       ...options,
       base: loaded.base,
-      timeoutMs: TIMEOUT_DEFAULT_MS,
-    }).run()
+    }).start()
+    if (submission instanceof RecordedDeployment) await submission.followSteps()
   }
 
   #signalOf({ signal }: StackTarget): AbortSignal {

@@ -1,9 +1,4 @@
-/**
- * Decides when the client stops waiting for services that make no progress, and builds the timeout
- * message.
- */
-import { CommandError } from '../../base/command-error.ts'
-import { printableLine } from '../../base/printable.ts'
+/** Decides when to stop waiting for services that make no progress. */
 import { slotKey } from '../../api/problems/task-history.ts'
 import type { ServiceJson } from '../../api/services/service-json.ts'
 import type { TaskJson } from '../../api/services/task-json.ts'
@@ -11,9 +6,6 @@ import { isInTimedWait } from './canary-progress.ts'
 
 /** Default time to wait for another task to start running. */
 export const TIMEOUT_DEFAULT_MS = 300_000
-
-/** Ends a deployment that has waited too long for a service. */
-export class ProgressTimeoutError extends CommandError {}
 
 /** Tracks the time since any task last started or made progress. */
 export class ProgressTimeout {
@@ -51,18 +43,6 @@ export class ProgressTimeout {
     const delaysNs = snapshot.services.map(({ Spec }) => Spec.UpdateConfig?.Delay ?? 0)
     return this.limitMs > 0 && this.#idleMs >= this.limitMs + Math.max(0, ...delaysNs) / 1e6
   }
-
-  /**
-   * Builds the timeout message: why the wait ended, which services are still incomplete and how to
-   * check progress.
-   */
-  message(incomplete: readonly string[], command: string): string {
-    return [
-      `Timed out: no task has started in the last ${this.limitMs / 1000}s.`,
-      ...incomplete.map(printableLine),
-      `Skein will keep trying in the background. Use \`${command}\` to check progress.\n`,
-    ].join('\n')
-  }
 }
 
 /**
@@ -79,4 +59,13 @@ function isAnyInProgress(tasks: readonly TaskJson[]): boolean {
     const isRunningJob = DesiredState === 'complete' && Status.State === 'running'
     return isRunningJob || (Status.State === 'preparing' && !failedSlots.has(slotKey(task)))
   })
+}
+
+export function timeoutText(timeoutMs: number): string {
+  return `Timed out: no task has started in the last ${timeoutMs / 1000}s.`
+}
+
+/** `command` shows the tasks. */
+export function keepsTryingText(command: string): string {
+  return `Skein will keep trying in the background. Use \`${command}\` to check progress.`
 }

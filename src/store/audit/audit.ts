@@ -19,6 +19,7 @@ import { changedRules } from './policy-changes.ts'
 import { REPORT_NAME_MAX, knownFields } from './violation-report.ts'
 import { featuresAt } from '../features.ts'
 import { isRecord } from '../plain-value.ts'
+import { DEPLOYMENT_TABLES } from '../tables/deployments.ts'
 import { storedVolumeId } from '../tables/volumes.ts'
 import type {
   ReportOverrideAction,
@@ -229,6 +230,8 @@ function describeRolloutChange({
 function describeChange({ table, id, before, after }: Change): AuditedChange | undefined {
   // Tasks and keys are not listed, because they are derived from services.
   if (table === 'tasks' || table === 'keys' || table === 'managerKeys') return undefined
+  // Each change that a deployment makes has its own event.
+  if (DEPLOYMENT_TABLES.has(table)) return undefined
   const name = nameOf(after ?? before)
   if (before === undefined) return { table, id, name, action: 'create', members: [] }
   if (after === undefined) return { table, id, name, action: 'remove', members: [] }

@@ -20,6 +20,11 @@ export interface BundleRecord {
 export interface AppliedBundle extends StoredObject, BundleRecord {
   /** Set until its stack has been deployed. Requires the `incompleteBundles` feature. */
   readonly isIncomplete?: true
+  /**
+   * While it is incomplete, the last bundle that was complete, or null if there was none. Requires
+   * the `deployments` feature.
+   */
+  readonly previous?: BundleRecord | null
 }
 
 export const bundles: TableDefinition<AppliedBundle, never> = {

@@ -60,6 +60,8 @@ export type UpdatePhase =
 /** An update that has begun to change the stack. Any leader can finish it. */
 export type ChannelUpdate = Pick<ChannelResult, 'version' | 'digest' | 'revision'> & {
   readonly hasRelease: boolean
+  /** The ID under which its deployment is submitted. Requires the `deployments` feature. */
+  readonly deploymentId?: string
 } & UpdatePhase
 
 /** Written only when something changes, and never for a check that finds nothing new. */
@@ -88,7 +90,10 @@ export interface Channel extends StoredObject, SealedContent {
   readonly status: ChannelStatus
 }
 
-/** The sealed state of a stack before its channel's update. It has the ID of the channel. */
+/**
+ * The sealed state of a stack before an update that has no deployment record. It has the ID of the
+ * channel.
+ */
 export interface RollbackPoint extends StoredObject, SealedContent {}
 
 const sealed = { id: identifier, keyId: identifier, box: byteArray }

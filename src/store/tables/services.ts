@@ -98,8 +98,8 @@ export interface Service extends StoredObject {
     readonly iteration: number
     readonly lastExecution: string
     /**
-     * Present if the job was restored from a backup and this iteration ran before the backup was
-     * made. The job gets no tasks until it is updated.
+     * Present if a backup or the rollback of a stack has restored the job, whose spec had already
+     * run. The job gets no tasks until it is updated.
      */
     readonly restored?: { readonly completed: number }
   }

@@ -7,7 +7,7 @@ import { createHash } from 'node:crypto'
 import * as z from 'zod'
 import { SwarmError, catching, ignoreCode } from '../../base/errors.ts'
 import { nameList } from '../../base/wording.ts'
-import { bundleId, type AppliedBundle } from '../../store/tables/bundles.ts'
+import { bundleId, type AppliedBundle, type BundleRecord } from '../../store/tables/bundles.ts'
 import type { RepositoryFiles } from '../../store/tables/trust.ts'
 import { putAction, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -46,6 +46,8 @@ export interface BundleOffer {
   readonly allowsOlder: boolean
   /** Whether the bundle's stack has yet to be deployed. */
   readonly isIncomplete?: boolean
+  /** Whether an incomplete record gets the field `previous`. */
+  readonly keepsPrevious?: boolean
 }
 
 export interface BundleAcceptance {
@@ -91,7 +93,7 @@ export function acceptBundle(
   const isRecorded = !isNew && isIncomplete === (applied.isIncomplete === true)
   const actions = [
     ...(repository === current ? [] : [acceptUpdate(store, repository.files, nowMs)]),
-    ...(isRecorded ? [] : [recordAction(bundle, applied, isIncomplete)]),
+    ...(isRecorded ? [] : [recordAction(bundle, applied, offer)]),
   ]
   return { actions, applied, repository, warnings: [...warnings, ...clockWarnings(bundle, nowMs)] }
 }
@@ -236,7 +238,7 @@ function clockWarnings({ createdAt }: Header, nowMs: number): string[] {
 function recordAction(
   bundle: Header,
   applied: AppliedBundle | undefined,
-  isIncomplete: boolean,
+  { isIncomplete = false, keepsPrevious = false }: BundleOffer,
 ): Action {
   const { name, version, digest, content } = bundle
   const images = content.images.map((image) => image.digest)
@@ -247,8 +249,15 @@ function recordAction(
     digest,
     images,
     ...(isIncomplete && { isIncomplete }),
+    ...(isIncomplete && keepsPrevious && { previous: lastComplete(applied) }),
   }
   return putAction('bundles', object, applied)
+}
+
+function lastComplete(applied: AppliedBundle | undefined): BundleRecord | null {
+  if (applied === undefined) return null
+  const { name, version, digest, images, previous = { name, version, digest, images } } = applied
+  return previous
 }
 
 function bundleError({ name, version }: Header, problem: string): SwarmError {

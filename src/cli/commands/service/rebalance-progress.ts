@@ -9,7 +9,11 @@ import { fetchLines } from '../../fetch-text.ts'
 import { CommandError, type CommandContext } from '../../parser/command.ts'
 import { describeFailedTask } from '../../../stack/progress/progress-failure.ts'
 import { Screen } from '../../progress-screen.ts'
-import { ProgressTimeout } from '../../../stack/progress/progress-timeout.ts'
+import {
+  ProgressTimeout,
+  keepsTryingText,
+  timeoutText,
+} from '../../../stack/progress/progress-timeout.ts'
 import type { NodeJson } from '../../../api/nodes/node-json.ts'
 import type { ServiceJson } from '../../../api/services/service-json.ts'
 import type { RebalanceJson, RebalanceEntryJson } from '../../../api/services/rebalance-json.ts'
@@ -79,9 +83,12 @@ export class RebalanceWait {
         const done = rebalance.Moved + rebalance.Failed
         if (!timeout.hasExpired(nowMs, { services: [service], tasks, done })) continue
         const { Name: name } = service.Spec
-        const lines = [`${name}: ${rebalance.Message}`]
-        console.writeError(timeout.message(lines, `skein service ps ${name}`))
-        this.#printErrors([`Use \`skein service rebalance --cancel ${name}\` to stop it.`])
+        this.#printErrors([
+          timeoutText(timeout.limitMs),
+          `${name}: ${rebalance.Message}`,
+          keepsTryingText(`skein service ps ${name}`),
+          `Use \`skein service rebalance --cancel ${name}\` to stop it.`,
+        ])
         return 1
       }
     } finally {

@@ -34,7 +34,7 @@ export class StackBuilds implements ImageBuilds {
   readonly #options: Options
   readonly #jobs: Job[] = []
   /** The digests of the images that have been built, by name. */
-  readonly #digests = new Map<string, readonly string[]>()
+  readonly #digests = new Map<string, string>()
 
   /** @throws INVALID_ARGUMENT with file and line */
   constructor(context: CommandContext, loaded: LoadedStack, options: Options) {
@@ -67,8 +67,7 @@ export class StackBuilds implements ImageBuilds {
       const id = await builder
         .build({ source, options: { ...recipe, tags }, needsBuildKit, nodePlatforms })
         .catch((error: unknown) => Promise.reject(buildFailure(error, names)))
-      const digests = await new BuildApi(this.#context.client).localDigests(id)
-      for (const tag of tags) this.#digests.set(tag, digests)
+      for (const tag of tags) this.#digests.set(tag, await this.#resolve(tag, id))
     }
   }
 
@@ -84,15 +83,15 @@ export class StackBuilds implements ImageBuilds {
     return this.#jobs.some(({ services }) => services.flatMap(imageNames).includes(image))
   }
 
-  /**
-   * Checks that a name still refers to the image that was built. The service is then deployed by
-   * name, because the daemon records the image's platforms only when it resolves the name itself.
-   * @throws CommandError
-   */
-  async checkUnchanged(image: string): Promise<void> {
-    if (!this.#digests.has(image)) return
-    const digest = await new BuildApi(this.#context.client).resolveDigest(image)
-    if (this.#digests.get(image)?.includes(digest) === true) return
+  digestOf(image: string): string | undefined {
+    return this.#digests.get(image)
+  }
+
+  /** An image has a digest for each platform and for its index. Its name says which one counts. */
+  async #resolve(image: string, id: string): Promise<string> {
+    const api = new BuildApi(this.#context.client)
+    const [digests, digest] = await Promise.all([api.localDigests(id), api.resolveDigest(image)])
+    if (digests.includes(digest)) return digest
     throw new CommandError(
       `image ${image} was replaced after it was built, probably by another build or deployment. ` +
         'Run this command again.',

@@ -13,7 +13,8 @@ import type { BundlePlan, VerifiedBundle } from '../plan.ts'
 import { entriesOf, fileName, partsOf, type Edition, type Entry } from './channel-index.ts'
 import { deleteExcept, downloadParts } from './download.ts'
 import type { Session } from './session.ts'
-import { Setback, isOutage, isRejection } from './setback.ts'
+import { isOutage, isRejection } from '../../../stack/request-errors.ts'
+import { Setback } from './setback.ts'
 import { settingsOf } from './settings.ts'
 import type { Source } from './source.ts'
 
@@ -80,12 +81,7 @@ export class Fetch {
     const { content, base } = manifest
     const { client } = this.#session.context
     await checkImages({ client, file, content }, { base: base && bundleName(base) }).catch(refuse)
-    try {
-      return await this.#planVerified(verified)
-    } catch (error) {
-      const lacksRelease = error instanceof Setback && error.message.includes('without --since')
-      throw lacksRelease ? new Setback('refused', error.message) : error
-    }
+    return await this.#planVerified(verified)
   }
 
   /** If a resumed download is damaged, the earlier bytes may be to blame, so it starts again. */
@@ -152,7 +148,7 @@ export class Fetch {
 
   async #planVerified(verified: VerifiedBundle): Promise<BundlePlan> {
     const { context, store } = this.#session
-    const { Prune: prune, TimeoutMs: timeoutMs, SkipRelease: skipsRelease } = this.channel.spec
+    const { Prune: prune, TimeoutMs, SkipRelease: skipsRelease } = this.channel.spec
     const { variables, hasEnvFile, secrets } = settingsOf(this.channel).site
     const contents = Object.entries(secrets).map(
       ([key, data]) => [key, Buffer.from(data, 'base64')] as const,
@@ -166,14 +162,15 @@ export class Fetch {
       secrets: new Set(store.list('secrets').map(({ spec }) => spec.Name)),
     }
     try {
-      const request = { verified, site, prune, timeoutMs, skipsRelease, detach: false }
+      const settings = { Waits: 'all', TimeoutMs, Unattended: true } as const
+      const request = { verified, site, prune, skipsRelease, settings }
       const plan = await planBundle(context, request)
       for (const warning of plan.prediction.Warnings) context.warn(warning)
-      await warnAboutLeftovers(context, plan)
+      warnAboutLeftovers(context, plan)
       return plan
     } catch (error) {
       if (!(error instanceof PlanError)) throw error
-      throw new Setback('postponed', error.problems.join('\n'))
+      throw new Setback(error.lacksBase ? 'refused' : 'postponed', error.problems.join('\n'))
     }
   }
 }

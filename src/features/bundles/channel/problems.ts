@@ -28,7 +28,9 @@ function overdueUpdate(
   { id, spec, status: { update } }: Channel,
   nowMs: number,
 ): Omit<Problem, 'SubjectID' | 'Subject'> | undefined {
-  const Since = store.get('rollbackPoints', id)?.meta.createdAt
+  const start =
+    store.get('rollbackPoints', id) ?? store.get('deployments', update?.deploymentId ?? '')
+  const Since = start?.meta.createdAt
   if (update === undefined || Since === undefined || spec.AlertAfterMs === 0) return undefined
   if (nowMs - Date.parse(Since) < spec.AlertAfterMs) return undefined
   const canary = store

@@ -5,7 +5,7 @@ import { manager, skein } from '../../../cli/testing/skein.ts'
 import type { Action } from '../../../store/transactions/transaction.ts'
 import { followedChannel } from './following.ts'
 import { channelProblems } from './problems.ts'
-import { rollBack, saveRollbackPoint } from './rollback.ts'
+import { rollBack, saveRollbackPoint } from './unrecorded.ts'
 import { Session } from './session.ts'
 
 const IN_STACK = '--label com.docker.stack.namespace=shop'
@@ -13,7 +13,7 @@ const LABELS = { 'com.docker.stack.namespace': 'shop' }
 const HOUR_MS = 3_600_000
 
 async function site(t: ExecutionContext) {
-  const fixture = await manager()
+  const fixture = await manager({}, 4)
   t.teardown(() => fixture.close())
   const { store, proposer } = fixture.swarm
   const settings = { Source: '/media/shop', Timeout: 1 }
@@ -51,7 +51,8 @@ async function site(t: ExecutionContext) {
 }
 
 /** No bundle is recorded in these tests. */
-const undo = (session: Session) => rollBack(session, undefined as never)
+const undo = (session: Session) =>
+  rollBack(session, session.store.get('rollbackPoints', session.id) as never, undefined as never)
 
 test('a rollback undoes only what the update has added and removed', async (t) => {
   const { session, run, create, createSecret, begin, names } = await site(t)

@@ -10,6 +10,7 @@ import { empty, json, type EmptyReply } from '../../../http/reply.ts'
 import { flag, jsonBody, parameter, type ApiRequest } from '../../../http/request.ts'
 import { skeinRoute, type ReplyTo, type Route } from '../../../http/router.ts'
 import { requiredFormat } from '../../../store/features.ts'
+import { cancellation } from '../../../control/commands/deployment-commands.ts'
 import { channelId, type Channel } from '../../../store/tables/channels.ts'
 import { putAction, type Action } from '../../../store/transactions/transaction.ts'
 import type { StoreView } from '../../../store/view.ts'
@@ -140,13 +141,22 @@ async function remove(components: Components, request: ApiRequest): Promise<Empt
     const { id, spec, status, meta } = findChannel(store, parameter(request, 'name'))
     const removal: Action = { type: 'remove', table: 'channels', id, version: meta.version }
     if (status.update === undefined) return [removal]
-    if (flag(request, 'force')) return [removal, { type: 'remove', table: 'rollbackPoints', id }]
+    if (flag(request, 'force')) return [removal, ...abandonment(store, id, request)]
     throw preconditionError(
       `channel ${spec.Name} is updating its stack; wait for the result, or add --force to leave ` +
         'the stack as it is',
     )
   })
   return empty(204)
+}
+
+/** Leaves the stack as it is. */
+function abandonment(store: StoreView, id: string, { requester }: ApiRequest): Action[] {
+  const { deploymentId = '' } = store.get('channels', id)?.status.update ?? {}
+  const deployment = store.get('deployments', deploymentId)
+  const cancel = { user: requester.user, isInterrupt: false }
+  if (deployment !== undefined) return cancellation(deployment, cancel)
+  return store.get('rollbackPoints', id) ? [{ type: 'remove', table: 'rollbackPoints', id }] : []
 }
 
 function findChannel(store: StoreView, name: string): Channel {

@@ -1,7 +1,7 @@
 /** What the parts of one channel's loop share: its row, its API client and its activity. */
 import type { Duplex } from 'node:stream'
 import { isDeepStrictEqual } from 'node:util'
-import { wallTimeText } from '../../../base/clock.ts'
+import { delay, wallTimeText } from '../../../base/clock.ts'
 import type { BaseComponents } from '../../../base/components.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
@@ -11,6 +11,8 @@ import type { SwarmMember } from '../../../cluster/member.ts'
 import { queueNotice } from '../../../control/commands/webhook-commands.ts'
 import type { Caller } from '../../../http/callers.ts'
 import type { DeployContext } from '../../../stack/deploy-context.ts'
+import { waitText } from '../../../stack/wait-text.ts'
+import type { DeploymentWait } from '../../../store/tables/deployments.ts'
 import { bundleId, type AppliedBundle } from '../../../store/tables/bundles.ts'
 import { channelId } from '../../../store/tables/channels.ts'
 import type { Channel, ChannelResult, ChannelStatus } from '../../../store/tables/channels.ts'
@@ -22,6 +24,9 @@ import { adviceFor } from './problems.ts'
 import { publicText, settingsOf } from './settings.ts'
 
 const WARNINGS_MAX = 20
+
+/** An update may wait for days. */
+const POLL_INTERVAL_MS = 500
 
 export interface SessionComponents extends BaseComponents {
   readonly member: SwarmMember
@@ -65,6 +70,7 @@ export class Session {
       },
       now: () => clock.wallMs(),
       interruption: () => signal,
+      pause: (delayMs) => delay(clock, Math.max(delayMs, POLL_INTERVAL_MS), signal),
     }
   }
 
@@ -77,6 +83,18 @@ export class Session {
 
   get applied(): AppliedBundle | undefined {
     return this.store.get('bundles', bundleId(this.name))
+  }
+
+  showWait(wait: DeploymentWait | undefined): void {
+    const verb = this.channel.status.update?.phase === 'reverting' ? 'Rolling back' : 'Deploying'
+    const operator = {
+      promotion: `Waiting for: skein service promote ${wait?.Service}`,
+      canaries: `Waiting for the canaries of ${wait?.Service}; see: skein status`,
+    }
+    this.progress =
+      wait?.For === 'promotion' || wait?.For === 'canaries'
+        ? { status: operator[wait.For], awaitsPromotion: true }
+        : { status: `${verb}: ${waitText(wait)}` }
   }
 
   publicText(text: string): string {

@@ -2,7 +2,6 @@
 import { CommandError } from '../../../base/command-error.ts'
 import { isSwarmError, systemErrorCode } from '../../../base/errors.ts'
 import { ApiError, ConnectionError } from '../../../client/connection.ts'
-import { HTTP_STATUS } from '../../../http/status.ts'
 
 /** Ends a check before it has changed the stack. */
 export class Setback extends Error {
@@ -14,19 +13,6 @@ export class Setback extends Error {
     super(message)
     this.kind = kind
   }
-}
-
-/** Whether the request itself was at fault, so that repeating it would not help. */
-export function isRejection(error: unknown): error is Error {
-  if (error instanceof ApiError)
-    return error.status < 500 || error.status === HTTP_STATUS.UNIMPLEMENTED
-  return error instanceof CommandError || isSwarmError(error, 'INVALID_ARGUMENT', 'NEWER_FORMAT')
-}
-
-/** Whether the daemon could not answer, whatever the request was. */
-export function isOutage(error: unknown): boolean {
-  if (error instanceof ApiError) return error.status >= HTTP_STATUS.UNAVAILABLE
-  return error instanceof ConnectionError
 }
 
 /** Whether an error comes from the circumstances, and not from a bug. */

@@ -1,41 +1,37 @@
 /**
- * Carries out a channel's update. Its phase is in the store, so the next leader continues it.
+ * Carries out a channel's update. It submits a deployment like any other client, and a rollback if
+ * that fails. Its phase is in the store, so the next leader continues it.
  *
  *   deploying ◄─► converging ──► applied
  *       └─────────────┴──► reverting ──► failed or postponed
  */
+import { taskError } from '../../../api/problems/task-history.ts'
 import { at } from '../../../base/assert.ts'
 import { CommandError } from '../../../base/command-error.ts'
 import { errorText } from '../../../base/errors.ts'
-import { EXIT_AWAITING_PROMOTION } from '../../../stack/progress/canary-progress.ts'
-import { ProgressTimeoutError } from '../../../stack/progress/progress-timeout.ts'
-import type { Service } from '../../../store/tables/services.ts'
+import { identifierFrom, newIdentifier } from '../../../base/identifiers.ts'
+import { ignoreStatus } from '../../../client/connection-errors.ts'
+import { isSiteAtFault } from '../../../control/state/site-fault.ts'
+import { RecordedDeployment, hasEnded } from '../../../stack/recorded-deployment.ts'
+import { isRejection } from '../../../stack/request-errors.ts'
+import { DeploymentStop, resultOf } from '../../../stack/result.ts'
+import { completeRecord, markComplete } from '../../../stack/rollback/bundle-record.ts'
+import { restoreRecord } from '../../../stack/rollback/bundle-record.ts'
+import { features } from '../../../store/features.ts'
 import { STACK_LABEL } from '../../../store/specs/spec.ts'
-import type {
-  ChannelResult,
-  ChannelStatus,
-  ChannelUpdate,
-  UpdatePhase,
-} from '../../../store/tables/channels.ts'
-import { shouldRun } from '../../../control/model/task-state.ts'
-import type { Action } from '../../../store/transactions/transaction.ts'
+import type { ChannelResult, ChannelStatus } from '../../../store/tables/channels.ts'
+import type { ChannelUpdate, UpdatePhase } from '../../../store/tables/channels.ts'
+import type { DeploymentResult } from '../../../store/tables/deployments.ts'
+import type { Service } from '../../../store/tables/services.ts'
 import { deployBundle, importBundle, needsDeployment } from '../application.ts'
 import type { BundlePlan } from '../plan.ts'
-import { awaitServices, type Failure } from './convergence.ts'
 import { withOutstanding } from './outstanding.ts'
-import { rollBack, saveRollbackPoint } from './rollback.ts'
 import type { Session } from './session.ts'
-import { Setback, isOperational, isRejection } from './setback.ts'
+import { Setback, isOperational } from './setback.ts'
+import { awaitServices, rollBack, saveRollbackPoint } from './unrecorded.ts'
 
 /** The number of failed bundles that are remembered. */
 const FAILED_MAX = 32
-
-/** Tasks have no error codes, and a job can report a full disk only in its output. */
-const FULL_DISK = /no space left on device|ENOSPC|disk is full/i
-
-/** The end of a deployment's error quotes a task's output, and has advice for the CLI. */
-const DETAILS =
-  /\n(?:Output of|The output|Last log|The task logged|Its logs|It continues|The deployment)[^]*/
 
 export async function startUpdate(
   session: Session,
@@ -52,45 +48,58 @@ export async function startUpdate(
     context.warn(warning)
   const { spec, status } = session.channel
   if (spec.Paused && status.update === undefined) throw new CommandError('the channel is paused')
+  const isRecorded = features(session.store).deployments
   const attempt = {
     version: manifest.version,
     digest,
     revision,
     hasRelease: plan.release !== undefined,
+    ...(isRecorded && { deploymentId: newIdentifier(session.components.random) }),
   }
   await session.setStatus(
     () => ({ update: { ...attempt, phase: 'deploying' }, unreachable: undefined }),
-    await saveRollbackPoint(session, plan.prediction.Objects),
+    isRecorded ? undefined : await saveRollbackPoint(session, plan.prediction.Objects),
   )
-  const update = { ...attempt, ...(await deploy(session, plan)) }
+  const update = { ...attempt, ...(await deploy(session, plan, attempt.deploymentId)) }
   await session.setStatus(() => ({ update }))
 }
 
+const SUBMITTED = { phase: 'converging', serviceIds: [], isPartial: false } as const
+
 /** Resolves to the next phase. */
-async function deploy(session: Session, plan: BundlePlan): Promise<UpdatePhase> {
+async function deploy(session: Session, plan: BundlePlan, id?: string): Promise<UpdatePhase> {
   try {
-    const ids = await deployBundle(session.context, plan)
-    return { phase: 'converging', serviceIds: needsDeployment(plan) ? ids : [], isPartial: false }
+    const submission = await deployBundle(session.context, plan, id)
+    if (!needsDeployment(plan)) return SUBMITTED
+    if ('serviceIds' in submission) return { ...SUBMITTED, serviceIds: submission.serviceIds }
+    // The swarm has switched formats since the update began.
+    if (id === undefined)
+      return { ...SUBMITTED, serviceIds: (await submission.followSteps()) ?? [] }
+    return SUBMITTED
   } catch (error) {
     session.components.signal.throwIfAborted()
     if (!isOperational(error)) throw error
+    // The deployment was accepted, although the answer was lost.
+    if (session.store.get('deployments', id ?? '') !== undefined) return SUBMITTED
+    const kind = isRejection(error) ? 'failed' : 'outage'
+    const result = error instanceof DeploymentStop ? error.result : resultOf(kind, errorText(error))
+    if (result.Kind !== 'unpromoted') return await failure(session, result)
     const canaries = servicesOf(session).filter(({ canary }) => canary !== undefined)
-    const text = errorText(error)
-    const isBlocked = canaries.some(
-      ({ canary }) => canary?.state === 'offline' || canary?.state === 'unmatched',
-    )
-    const needsPromotion =
-      error instanceof CommandError && error.exitCode === EXIT_AWAITING_PROMOTION
-    const isTimeout = error instanceof ProgressTimeoutError
-    if (needsPromotion || (isBlocked && isTimeout))
-      return { phase: 'converging', serviceIds: canaries.map(({ id }) => id), isPartial: true }
-    const isTemporary = !isRejection(error) || isSiteToBlame(session, { reason: text, isTimeout })
-    return {
-      phase: 'reverting',
-      isTemporary,
-      reason: session.publicText(text.replace(DETAILS, '')),
-    }
+    return { phase: 'converging', serviceIds: canaries.map((each) => each.id), isPartial: true }
   }
+}
+
+/** The version is not at fault if, for example, a disk is full or a node that it needs is down. */
+async function failure(session: Session, result: DeploymentResult): Promise<UpdatePhase> {
+  const { Kind: kind, Reasons: reasons, Culprits: culprits } = result
+  const isTemporary =
+    kind === 'outage' ||
+    kind === 'undelivered' ||
+    isSiteAtFault(session.store, servicesOf(session), { isTimeout: kind === 'timed-out' })
+  const taskId = culprits[0]?.TaskID
+  const task = taskId ? await session.api.task(taskId).catch(ignoreStatus(404)) : undefined
+  const reason = session.publicText([...reasons, ...(task ? [taskError(task)] : [])].join('\n'))
+  return { phase: 'reverting', isTemporary, reason }
 }
 
 function servicesOf({ store, name }: Session): readonly Service[] {
@@ -101,8 +110,11 @@ function servicesOf({ store, name }: Session): readonly Service[] {
 export async function finishUpdate(session: Session): Promise<void> {
   for (;;) {
     const { update } = session.channel.status
-    if (update === undefined || update.phase === 'deploying') return
-    await (update.phase === 'converging' ? converge(session, update) : revert(session, update))
+    if (update === undefined) return
+    if (update.phase === 'reverting') await revert(session, update)
+    else if (update.phase === 'converging') await converge(session, update)
+    else if (session.store.get('deployments', update.deploymentId ?? '') === undefined) return
+    else await enter(session, update, SUBMITTED)
   }
 }
 
@@ -110,63 +122,70 @@ export async function finishUpdate(session: Session): Promise<void> {
 export async function abandonUpdate(session: Session, reason: string): Promise<void> {
   const { update } = session.channel.status
   if (update?.phase !== 'deploying') return
-  await beginRollback(session, update, { reason, isTemporary: true })
+  const phase = { phase: 'reverting', isTemporary: true } as const
+  await enter(session, update, { ...phase, reason: session.publicText(reason) })
   await finishUpdate(session)
 }
 
-async function beginRollback(
-  session: Session,
-  { version, digest, revision, hasRelease }: ChannelUpdate,
-  { reason, isTemporary }: { readonly reason: string; readonly isTemporary: boolean },
-): Promise<void> {
-  const failure = { phase: 'reverting', isTemporary, reason: session.publicText(reason) } as const
-  await session.setStatus(() => ({ update: { version, digest, revision, hasRelease, ...failure } }))
+async function enter(session: Session, update: ChannelUpdate, phase: UpdatePhase): Promise<void> {
+  const { version, digest, revision, hasRelease, deploymentId } = update
+  const attempt = { version, digest, revision, hasRelease, ...(deploymentId && { deploymentId }) }
+  await session.setStatus(() => ({ update: { ...attempt, ...phase } }))
+}
+
+/** Follows a deployment to its end. Resolves to undefined if it is not on record. */
+async function follow(session: Session, id = ''): Promise<DeploymentResult | undefined> {
+  const { context, components, store } = session
+  if (store.get('deployments', id) === undefined) return undefined
+  const json = await context.client.request('GET /skein/deployments/{id}', { parameters: { id } })
+  const deployment = new RecordedDeployment(context, json)
+  while (!hasEnded(await deployment.refresh(components.signal))) {
+    components.signal.throwIfAborted()
+    const { Behind: behind, Wait: wait } = deployment.json
+    if (behind === undefined) session.showWait(wait)
+  }
+  return deployment.result
 }
 
 async function converge(
   session: Session,
   update: Extract<ChannelUpdate, { phase: 'converging' }>,
 ): Promise<void> {
-  const { version, digest, revision, hasRelease, serviceIds } = update
-  const failure = await awaitServices(session, serviceIds, { isRollback: false }).catch(removal)
-  const isRemoved = serviceIds.some((id) => session.store.get('services', id) === undefined)
-  if (isRemoved || session.applied?.digest !== digest) {
+  const { version, digest, revision, hasRelease, serviceIds, deploymentId = '' } = update
+  const { store, name } = session
+  const result =
+    (await follow(session, deploymentId)) ??
+    (await awaitServices(session, serviceIds, { isRollback: false }).catch(removal))
+  const deployed = Object.values(store.get('deployments', deploymentId)?.deployed ?? {})
+  const ids = [...serviceIds, ...deployed.map(({ id }) => id)]
+  const isRemoved = ids.some((id) => store.get('services', id) === undefined)
+  if (isRemoved || result.Kind === 'interrupted' || session.applied?.digest !== digest) {
     // A rollback would undo what the operator has done.
     const message = `version ${version} was given up, because the stack was changed by hand`
     return await end(session, update, { outcome: 'failed', message })
   }
-  if (failure !== undefined) {
-    const isTemporary = isSiteToBlame(session, failure)
-    return await beginRollback(session, update, { reason: failure.reason, isTemporary })
-  }
-  if (update.isPartial) {
-    const rest = { version, digest, revision, hasRelease, phase: 'deploying' } as const
-    return await session.setStatus(() => ({ update: rest }))
-  }
-  await session.write(() => markComplete(session, digest))
+  if (result.Kind !== 'ready') return await enter(session, update, await failure(session, result))
+  if (update.isPartial) return await enter(session, update, { phase: 'deploying' })
+  for (const problem of result.Reasons) session.context.warn(problem)
+  await session.write(() => markComplete(store, name, digest))
   const pendingRelease = hasRelease ? digest : undefined
   const message = withOutstanding(session, `version ${version} was applied`)
   await end(session, update, { outcome: 'applied', message }, { revision, pendingRelease })
 }
 
-function removal(error: unknown): Failure {
-  if (error instanceof CommandError) return { reason: error.message, isTimeout: false }
+function removal(error: unknown): DeploymentResult {
+  if (error instanceof CommandError) return resultOf('failed', error.message)
   throw error
-}
-
-function markComplete({ applied }: Session, digest: string): Action[] {
-  if (applied?.digest !== digest || applied.isIncomplete !== true) return []
-  const { meta, isIncomplete: _isIncomplete, ...object } = applied
-  return [{ type: 'update', table: 'bundles', object, version: meta.version }]
 }
 
 async function revert(
   session: Session,
   update: Extract<ChannelUpdate, { phase: 'reverting' }>,
 ): Promise<void> {
-  const { version, reason, isTemporary } = update
+  const { version, digest, reason, isTemporary } = update
   session.progress = { status: 'Rolling back' }
-  const faults = await rollBack(session, update.digest)
+  const point = session.store.get('rollbackPoints', session.id)
+  const faults = await (point ? rollBack(session, point, digest) : undo(session, update))
   const ending =
     faults.length === 0
       ? 'was rolled back'
@@ -176,12 +195,36 @@ async function revert(
   await end(session, update, { outcome: isTemporary ? 'postponed' : 'failed', message })
 }
 
+/** Has the leader roll back the update's deployment. Resolves to what could not be restored. */
+async function undo(session: Session, update: ChannelUpdate): Promise<readonly string[]> {
+  const { store, name, context, channel } = session
+  const { digest, deploymentId: Undoes = '' } = update
+  if (store.get('deployments', Undoes)?.ownedLabels === undefined) {
+    // It has changed nothing but the record of the bundle.
+    await session.write(() =>
+      restoreRecord(store, name, { digest, record: completeRecord(store, name) }),
+    )
+    return []
+  }
+  const id = identifierFrom('rollback', Undoes)
+  const request = {
+    Waits: 'all',
+    TimeoutMs: channel.spec.TimeoutMs,
+    Unattended: true,
+    Undoes,
+  } as const
+  await RecordedDeployment.submit(context, { name, id, request })
+  const result = await follow(session, id)
+  return result === undefined || result.Kind === 'ready' ? [] : result.Reasons
+}
+
 async function end(
   session: Session,
   { version, digest, revision }: ChannelUpdate,
   result: Pick<ChannelResult, 'outcome' | 'message'>,
   change: Partial<ChannelStatus> = {},
 ): Promise<void> {
+  const { store, id } = session
   await session.report(
     { ...result, version, digest, revision },
     (channel) => {
@@ -189,20 +232,9 @@ async function end(
       const failed = [...channel.status.failed, ...(isFinal ? [digest] : [])].slice(-FAILED_MAX)
       return { ...change, failed, update: undefined }
     },
-    () => [{ type: 'remove', table: 'rollbackPoints', id: session.id }],
+    () =>
+      store.get('rollbackPoints', id) ? [{ type: 'remove', table: 'rollbackPoints', id }] : [],
   )
-}
-
-/** Whether a disk is full, or the stack's tasks are waiting while a node is down. */
-function isSiteToBlame(session: Session, { reason, isTimeout }: Failure): boolean {
-  if (FULL_DISK.test(reason)) return true
-  if (!isTimeout) return false
-  const { store } = session
-  const down = store.list('nodes').filter(({ status }) => status.state !== 'ready')
-  return servicesOf(session)
-    .flatMap(({ id }) => store.find('tasks', 'serviceId', id))
-    .filter(shouldRun)
-    .some(({ nodeId }) => down.some(({ id }) => nodeId === '' || nodeId === id))
 }
 
 /** Only starts the rollout, which has its own problems and rollback. */

@@ -2,6 +2,7 @@
  * `skein bundle apply`. After the plan, it imports the images, records the bundle with its trust
  * metadata, deploys the stack and rolls out the release. Every step can be repeated.
  */
+import type { DeploymentSettings } from '../../../api/stacks/deployment-json.ts'
 import { indentedMessage, printableLine } from '../../../base/printable.ts'
 import { deployBundle, importBundle, isIncomplete, needsDeployment } from '../application.ts'
 import { bundleName, openBundle, type Bundle } from '../manifest.ts'
@@ -14,9 +15,9 @@ import type { Command, CommandContext, Flag } from '../../../cli/parser/command.
 import {
   DEPLOY_TIMEOUT_FLAG,
   DEPLOY_DETACH_FLAG,
-  progressTimeoutMs,
+  deploymentSettings,
 } from '../../../cli/progress-timeout.ts'
-import { waitForServices } from '../../../cli/stack/progress.ts'
+import { followDeployment } from '../../../cli/stack/progress.ts'
 import { printObject } from '../../../cli/commands/inspect.ts'
 import { readRoot } from '../../../cli/signing/trust-directory.ts'
 import { planBundle, verifyBundle, warnAboutLeftovers, type BundlePlan } from '../plan.ts'
@@ -53,16 +54,16 @@ export const apply: Command = {
   flags: FLAGS,
   async run(command, args) {
     if (!args.flag('dry-run')) rejectFormat(args)
-    const timeoutMs = progressTimeoutMs(args)
+    const settings = deploymentSettings(args)
     const context = withReporting(command)
     try {
       const bundle = await openBundle(args.positionals[0] ?? '')
-      const plan = await planFromFlags(context, args, bundle)
+      const plan = await planFromFlags(context, args, { bundle, settings })
       for (const warning of plan.prediction.Warnings) context.warn(indentedMessage(warning))
-      await warnAboutLeftovers(context, plan)
+      warnAboutLeftovers(context, plan)
       if (args.flag('dry-run')) return await showDryRun(context, args, plan)
       if (!args.flag('quiet')) context.print(planText(bundle, plan))
-      return await carryOut(context, plan, { timeoutMs, quiet: args.flag('quiet') })
+      return await carryOut(context, plan, { quiet: args.flag('quiet') })
     } catch (error) {
       throw errorWithFileNames(error)
     }
@@ -72,7 +73,7 @@ export const apply: Command = {
 async function planFromFlags(
   context: Context,
   args: Arguments,
-  bundle: Bundle,
+  { bundle, settings }: { readonly bundle: Bundle; readonly settings: DeploymentSettings },
 ): Promise<BundlePlan> {
   const rootFile = args.text('root')
   const Root = rootFile === undefined ? undefined : await readRoot(rootFile)
@@ -87,31 +88,33 @@ async function planFromFlags(
     siteProblems,
     skipsRelease: args.flag('skip-release'),
     prune: args.flag('prune'),
-    detach: args.flag('detach'),
-    timeoutMs: progressTimeoutMs(args),
+    settings,
   })
 }
 
 async function carryOut(
   context: Context,
   plan: BundlePlan,
-  waiting: Parameters<typeof waitForServices>[3],
+  { quiet }: { readonly quiet: boolean },
 ): Promise<number> {
   const { options, release } = plan
-  const warnings = await withProgress(context, waiting, (onProgress) =>
+  const warnings = await withProgress(context, { quiet }, (onProgress) =>
     importBundle(context, plan, { onProgress }),
   )
   for (const warning of warnings) context.warn(warning)
-  const ids = await deployBundle(context, plan)
-  const isAwaited = !options.detach && ids.length > 0
-  const exitCode = isAwaited ? await waitForServices(context, options.name, ids, waiting) : 0
+  const { name: stack, settings } = options
+  const submission = await deployBundle(context, plan)
+  const exitCode = await followDeployment(context, submission, { stack, quiet, settings })
+  // The leader completes the record of a deployment that it has carried out.
+  const isUnrecorded = 'serviceIds' in submission && needsDeployment(plan)
   // This must not replace the record of a newer bundle that was applied during the wait.
-  if (needsDeployment(plan) && exitCode === 0) {
+  if (isUnrecorded && exitCode === 0) {
     const body = { ...plan.offer, AllowOlder: false }
     await context.client.request('POST /skein/bundles', { body })
   }
   if (release === undefined) return exitCode
-  if (exitCode === 0) return await at(featureHooks('rollOut'), 0)(context, release, options)
+  const detach = settings.Detached === true
+  if (exitCode === 0) return await at(featureHooks('rollOut'), 0)(context, release, { detach })
   context.warn(`Skein ${release.version} was not rolled out, because the stack has not converged.`)
   return exitCode
 }

@@ -23,8 +23,10 @@ export const prepareSigning: NonNullable<CliFeature['prepareSigning']> = async (
   return async () => {
     const digests = new Map<string, string>()
     for (const { image, path } of images) {
-      const digest = parseReference(image).digest ?? (await resolveDigest(context, image))
-      await builds?.checkUnchanged(image)
+      const digest =
+        builds?.digestOf(image) ??
+        parseReference(image).digest ??
+        (await resolveDigest(context, image))
       if ((digests.get(path) ?? digest) !== digest) {
         throw new CommandError(`${displayName(path)} is used with two different digests`)
       }

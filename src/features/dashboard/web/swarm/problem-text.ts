@@ -34,6 +34,7 @@ const HEADLINES: Readonly<Record<ProblemKind, Headline> & Record<string, Headlin
   'last-image-copy': (image, state) => `Image ${image} is ${state}`,
   'trust-expiry': (_subject, state) =>
     `The trust repository ${state === 'expired' ? 'has expired' : 'expires soon'}`,
+  'deployment-incomplete': (stack) => `The deployment of ${stack} has not succeeded`,
   'upgrade-stopped': (upgrade) => `The ${upgrade} has stopped`,
   'volume-missing': (service) => `The data of ${service} is missing`,
   'volume-diverged': (service) => `Another node has writes that ${service} lacks`,

@@ -1,0 +1,105 @@
+/** Carries out a deployment that returns a stack to its state before its last change. */
+import { isJob } from '../../api/problems/task-history.ts'
+import { CommandError } from '../../base/command-error.ts'
+import { nameList } from '../../base/wording.ts'
+import { fetchProgress } from '../../stack/progress/progress-state.ts'
+import { DeploymentStop, resultOf } from '../../stack/result.ts'
+import { restoreRecord } from '../../stack/rollback/bundle-record.ts'
+import { Rollback } from '../../stack/rollback/rollback.ts'
+import { StepWaits, runningTaskIds } from '../../stack/step-waits.ts'
+import { channelId } from '../../store/tables/channels.ts'
+import { converge } from './convergence.ts'
+import { hasStarted, historyOf, lastChange } from './history.ts'
+import type { StoredRequest } from './request.ts'
+import { readPoint, type RollbackPoint } from './rollback-point.ts'
+import type { Run } from './run.ts'
+
+interface Undone {
+  readonly id: string
+  readonly number: number
+  readonly point: RollbackPoint
+}
+
+export async function rollBackStack(run: Run, request: StoredRequest): Promise<void> {
+  const { store, name, api, context, components } = run
+  const undone = undoneBy(run, request)
+  const [{ point }] = undone
+  const changes = undone.flatMap((each) => each.point.changes)
+  const { ownedLabels } = run
+  const write: Run['write'] = (derive) => run.write(derive)
+  const rollback = new Rollback(
+    { ...components, ...context, name, api, write, ownedLabels },
+    { ...point, changes },
+  )
+  if (!run.hasStarted) {
+    // A channel rolls back a migration that hangs.
+    if (request.Unattended !== true) await spareMigrations(run, request, rollback)
+    if (run.isInterrupted) throw new DeploymentStop(resultOf('interrupted', 'Nothing was changed.'))
+    announce(run, request, undone)
+    await run.start(point.specs.map(({ Name }) => Name))
+  }
+  // The policy accepts the images of the recorded bundle.
+  for (const { bundle: digest = '' } of undone.map((each) => each.point))
+    await run.write(() => restoreRecord(store, name, { digest, record: point.record }))
+  const ids = await rollback.restore()
+  Object.assign(ownedLabels, point.ownedLabels)
+  const result = await converge(run, ids, request)
+  if (result?.Kind !== 'interrupted') await rollback.removeAddedObjects()
+  const { faults } = rollback
+  await run.end(
+    faults.length === 0 ? result : resultOf('failed', ...faults, ...(result?.Reasons ?? [])),
+    () => undone.map(({ id }) => ({ type: 'remove', table: 'deploymentData', id })),
+  )
+}
+
+/** Returns the deployments to undo, oldest first. @throws CommandError if there are none */
+function undoneBy({ store, name, id }: Run, { Undoes }: StoredRequest): [Undone, ...Undone[]] {
+  const last = historyOf(store, name).findLast((each) => hasStarted(each) && each.id !== id)
+  if (Undoes !== undefined && last?.id !== Undoes)
+    throw new CommandError('another deployment has changed the stack since')
+  const candidates = Undoes === undefined || last === undefined ? lastChange(store, name) : [last]
+  const undone = candidates.flatMap((each) => {
+    const point = readPoint(store, each.id)
+    return point === undefined ? [] : { id: each.id, number: each.number, point }
+  })
+  // Only a channel removes the stack that it has just created.
+  const start = undone.findLastIndex(({ point }) => point.specs.length === 0 && !Undoes)
+  const [first, ...rest] = undone.slice(start + 1)
+  if (first !== undefined) return [first, ...rest]
+  throw new CommandError(
+    `Stack ${name} has no earlier version to return to. The swarm keeps only the one before the ` +
+      `last change. To see its deployments: skein stack history ${name}`,
+  )
+}
+
+async function spareMigrations(
+  run: Run,
+  request: StoredRequest,
+  rollback: Rollback,
+): Promise<void> {
+  const affected = await rollback.affectedServices()
+  const ids = affected.filter((each) => isJob(each) && !each.SkeinSchedule).map(({ ID }) => ID)
+  if (ids.length === 0) return
+  const waits = new StepWaits(run.context, request, () => affected.map(({ Spec }) => Spec.Name))
+  for (const progress of (await fetchProgress(run.api, ids)).services) {
+    const taskIds = runningTaskIds(progress)
+    if (taskIds.length > 0) await waits.forMigration(progress.service, taskIds)
+  }
+}
+
+function announce({ context, store, name }: Run, request: StoredRequest, undone: Undone[]): void {
+  const numbers = nameList(
+    undone.map(({ number }) => String(number)),
+    undone.length,
+  )
+  context.print(
+    `Rolling back ${undone.length === 1 ? 'deployment' : 'deployments'} ${numbers} of ${name}`,
+  )
+  if (request.Unattended === true) return
+  context.warn('A rollback does not undo migrations, or any other change to the data in volumes.')
+  if (store.get('channels', channelId(name))?.spec.Paused !== false) return
+  context.warn(
+    `Stack ${name} follows a channel, which will apply its newest version again. To prevent ` +
+      `that: skein bundle pause ${name}`,
+  )
+}

@@ -1,0 +1,262 @@
+/** Submits a deployment to the leader, and watches it. Losing the connection does not stop it. */
+import { randomBytes } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { DeploymentJson, DeploymentRequestJson } from '../api/stacks/deployment-json.ts'
+import type { StackHistoryJson } from '../api/stacks/deployment-json.ts'
+import { CommandError } from '../base/command-error.ts'
+import { isSwarmError } from '../base/errors.ts'
+import { identifierFrom } from '../base/identifiers.ts'
+import { printableLine } from '../base/printable.ts'
+import { nameList } from '../base/wording.ts'
+import { ignoreStatus } from '../client/connection-errors.ts'
+import { ApiClient, ApiError, ConnectionError, type CallOptions } from '../client/connection.ts'
+import { SwarmApi } from '../client/swarm-api.ts'
+import type { DeploymentResult, DeploymentWait } from '../store/tables/deployments.ts'
+import type { DeployContext } from './deploy-context.ts'
+import type { Upload } from './mounts/uploads.ts'
+import { promotionLines } from './progress/canary-progress.ts'
+import { DeploymentStop, explainedStop, resultOf } from './result.ts'
+
+/** How long to keep trying a daemon that does not answer, and how often. */
+const RECONNECT_TIMEOUT_MS = 120_000
+const RECONNECT_DELAY_MS = 500
+
+/** How long the leader gets to confirm that Ctrl-C has stopped the deployment. */
+const CANCEL_TIMEOUT_MS = 10_000
+
+/** Resolves to an empty history if the daemon is too old to have one. */
+export async function fetchHistory(client: ApiClient, name: string): Promise<StackHistoryJson> {
+  const history = await client
+    .request('GET /skein/stacks/{name}/deployments', { parameters: { name } })
+    .catch(ignoreStatus(404))
+  return history ?? { Recorded: false, Deployments: [], OwnedLabels: {} }
+}
+
+export function hasEnded({ State }: DeploymentJson): boolean {
+  return State !== 'queued' && State !== 'running'
+}
+
+interface Submit {
+  readonly name: string
+  readonly id?: string | undefined
+  readonly request: DeploymentRequestJson
+  readonly upload?: Upload
+}
+
+export class RecordedDeployment {
+  /** Repeats its requests while the daemon is away. */
+  readonly client: ApiClient
+  readonly #context: DeployContext
+  readonly #signal: AbortSignal
+  /** Undefined if this client did not submit the deployment. Ctrl-C then only ends the watch. */
+  readonly #submitted: Submit | undefined
+  #json: DeploymentJson
+  #nextLine = 0
+  #behind: string | undefined
+  #hasCancelled = false
+
+  constructor(context: DeployContext, json: DeploymentJson, submitted?: Submit) {
+    this.#context = context
+    this.#signal = context.interruption()
+    this.client = new ReconnectingClient(context, json.Stack)
+    this.#submitted = submitted
+    this.#json = json
+  }
+
+  /** @throws ApiError, CommandError */
+  static async submit(context: DeployContext, submit: Submit): Promise<RecordedDeployment> {
+    const { name, request: body } = submit
+    if (body.Stack?.Compose === true && context.interruption().aborted)
+      throw new CommandError('Interrupted. Nothing was deployed.')
+    const id = submit.id ?? identifierFrom('deployment', randomBytes(16).toString('hex'))
+    const json = await new ReconnectingClient(context, name).request(
+      'POST /skein/stacks/{name}/deployments',
+      { parameters: { name }, body, headers: { 'Skein-Request-Id': id } },
+    )
+    return new RecordedDeployment(context, json, submit)
+  }
+
+  get json(): DeploymentJson {
+    return this.#json
+  }
+
+  /**
+   * Reads the record and prints its new lines. With `signal`, it first waits a few seconds
+   * for a change.
+   */
+  async refresh(signal?: AbortSignal): Promise<DeploymentJson> {
+    const { ID: id, Version: version } = this.#json
+    const query = { after: signal && !hasEnded(this.#json) ? String(version) : undefined }
+    const options = { parameters: { id }, query, signal }
+    try {
+      this.#json = await this.client.request('GET /skein/deployments/{id}', options)
+    } catch (error) {
+      if (signal?.aborted !== true) throw error
+    }
+    this.#print()
+    return this.#json
+  }
+
+  #print(): void {
+    const { Lines: lines, FirstLine: first, Behind: behind, Stack: stack } = this.#json
+    if (behind !== undefined && behind !== this.#behind)
+      this.#context.print(
+        `Waiting for ${printableLine(behind)}. To stop that one: skein stack cancel ${stack}`,
+      )
+    this.#behind = behind
+    for (const line of lines.slice(Math.max(0, this.#nextLine - first))) {
+      if ('status' in line) this.#context.print(line.status)
+      else this.#context.warn(line.warning)
+    }
+    this.#nextLine = Math.max(this.#nextLine, first + lines.length)
+  }
+
+  /**
+   * Follows the deployment until it has made every change, and resolves to the IDs of its services.
+   * With `detach`, it resolves to undefined as soon as the deployment waits without needing this
+   * client.
+   * @throws DeploymentStop if it stops earlier, or needs a promotion
+   */
+  async followSteps({ detach = false } = {}): Promise<readonly string[] | undefined> {
+    const api = new SwarmApi(this.client)
+    for (this.#print(); ; await this.refresh(this.#signal)) {
+      if (this.#signal.aborted) await this.interrupt()
+      const { ServiceIDs: ids, Wait: wait, Behind: behind } = this.#json
+      if (ids !== undefined) return ids
+      const result = this.result
+      if (result !== undefined) throw await explainedStop(api, result)
+      if (this.#signal.aborted) throw this.#stillRunning('interrupted', ['Interrupted.'])
+      if (detach && (wait ?? behind) !== undefined && !this.#hasUploadsLeft()) return undefined
+      if (wait !== undefined) await this.#answer(wait)
+    }
+  }
+
+  /** Follows the deployment to its end. @throws DeploymentStop unless it succeeds */
+  async followToEnd(): Promise<void> {
+    this.#print()
+    while (!hasEnded(this.#json) && !this.#signal.aborted) await this.refresh(this.#signal)
+    const { result } = this
+    if (result === undefined) throw this.#stillRunning('interrupted', ['Interrupted.'])
+    if (result.Kind !== 'ready' && this.#json.State !== 'applied')
+      throw await explainedStop(new SwarmApi(this.client), result)
+    for (const reason of result.Reasons) this.#context.warn(printableLine(reason))
+  }
+
+  async #answer(wait: DeploymentWait): Promise<void> {
+    if (wait.For === 'promotion') {
+      const service = await new SwarmApi(this.client).service(wait.Service ?? '')
+      throw this.#stillRunning('unpromoted', promotionLines(service))
+    }
+    if (wait.For === 'upload' && this.#submitted === undefined) {
+      const reason = `${wait.Service} waits for files from the client that started the deployment.`
+      this.#context.warn(`${reason} If that client is gone, deploy the stack again.`)
+    }
+    try {
+      await this.#submitted?.upload?.(wait)
+    } catch (error) {
+      await this.cancel()
+      throw error
+    }
+  }
+
+  #hasUploadsLeft(): boolean {
+    const { Remaining: remaining, Wait: wait, State: state } = this.#json
+    const services = this.#submitted?.request.Stack?.Stages.flat() ?? []
+    return services.some(
+      ({ Name, Uploads }) =>
+        Uploads.length > 0 &&
+        (state === 'queued' || remaining.includes(Name) || wait?.Service === Name),
+    )
+  }
+
+  /** The result, once the deployment has ended. */
+  get result(): DeploymentResult | undefined {
+    const { Result: result, State: state, CancelledBy: user, Number: number } = this.#json
+    if (result === undefined || this.#hasCancelled || user === undefined) return result
+    const cause =
+      state === 'superseded' ? 'superseded by a newer one' : `cancelled${user && ` by ${user}`}`
+    const heading = `Deployment ${number} of ${this.#json.Stack} was ${cause}.`
+    return { ...result, Reasons: [heading, ...result.Reasons] }
+  }
+
+  /** Handles Ctrl-C, which cancels a deployment that this client has submitted. */
+  async interrupt(): Promise<void> {
+    // A daemon that is stopping only ends its watch.
+    if (isSwarmError(this.#signal.reason)) throw this.#signal.reason
+    if (this.#submitted !== undefined && !hasEnded(this.#json))
+      await this.cancel({ interrupt: '1' })
+  }
+
+  /** Cancels the deployment, and waits for a while until it has stopped. @throws CommandError */
+  async cancel(query: { readonly interrupt?: string } = {}): Promise<void> {
+    const { ID: id, Stack: stack } = this.#json
+    const signal = AbortSignal.timeout(CANCEL_TIMEOUT_MS)
+    try {
+      const options = { parameters: { id }, query, signal, hasOwnConnection: true }
+      await this.#context.client.request('POST /skein/deployments/{id}/cancel', options)
+      this.#hasCancelled = true
+      while (!hasEnded(this.#json) && !signal.aborted) await this.refresh(signal)
+    } catch (error) {
+      if (!signal.aborted && !isUnreachable(error)) throw error
+      const advice = `To try again: skein stack cancel ${stack}`
+      throw new CommandError(`The deployment could not be cancelled, and may continue. ${advice}`, {
+        cause: error,
+      })
+    }
+  }
+
+  #stillRunning(kind: DeploymentResult['Kind'], reasons: readonly string[]): DeploymentStop {
+    const { Stack: stack, Remaining: remaining } = this.#json
+    const rest = remaining.length === 0 ? '' : ` Not deployed yet: ${nameList(remaining, 10)}.`
+    const advice = `The deployment has not ended.${rest} To follow it: skein stack attach ${stack}`
+    return new DeploymentStop({ ...resultOf(kind, ...reasons), Advice: [advice] })
+  }
+}
+
+/** A full disk is not an outage here, because repeating the request would not help. */
+function isUnreachable(error: unknown): error is Error {
+  return (
+    error instanceof ConnectionError ||
+    (error instanceof ApiError && [503, 504].includes(error.status))
+  )
+}
+
+/** Its requests must be safe to repeat. */
+class ReconnectingClient extends ApiClient {
+  readonly #context: DeployContext
+  readonly #stack: string
+  readonly #signal: AbortSignal
+
+  constructor(context: DeployContext, stack: string) {
+    const { host, command, endpoint } = context.client
+    super(host, command, endpoint)
+    this.#context = context
+    this.#stack = stack
+    this.#signal = context.interruption()
+  }
+
+  override async call(method: string, path: string, options: CallOptions = {}): Promise<unknown> {
+    let deadlineMs: number | undefined
+    for (;;) {
+      try {
+        return await this.#context.client.call(method, path, options)
+      } catch (error) {
+        if (!isUnreachable(error)) throw error
+        // A swarm that has lost its quorum refuses a deployment, as it does any other change.
+        if (method !== 'GET' && error instanceof ApiError && deadlineMs === undefined)
+          throw this.#lost(error)
+        if (deadlineMs === undefined)
+          this.#context.warn('Lost contact with the swarm; reconnecting')
+        deadlineMs ??= this.#context.now() + RECONNECT_TIMEOUT_MS
+        if (this.#context.now() >= deadlineMs || this.#signal.aborted) throw this.#lost(error)
+      }
+      await sleep(RECONNECT_DELAY_MS)
+    }
+  }
+
+  #lost(cause: Error): Error {
+    const advice = `To see its result, or to follow it: skein stack attach ${this.#stack}`
+    const text = `A deployment that the swarm has accepted continues without this client. ${advice}`
+    return new ConnectionError(`${cause.message}\n${text}`, { cause })
+  }
+}
