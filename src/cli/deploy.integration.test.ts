@@ -245,3 +245,13 @@ test('a plan names local files, durations and sizes, but its JSON does not', asy
   t.regex(json, /"Name":"s_schema-sql-\w{8}\.0".*"Before":5000000000/)
   t.notRegex(json, /"Kind":"file"/)
 })
+
+test('a plan shows the part of a long value that changes', async (t) => {
+  const project = (last: string) => ({
+    services: { web: { ...WEB, command: ['x'.repeat(200), last] } },
+  })
+  const { write, run } = await setUp(t, project('old'))
+  await run('deploy -d')
+  write('compose.yaml', JSON.stringify({ name: 's', ...project('new') }))
+  t.regex(await run('deploy --dry-run', 10), /~ Args: …x+","old"\] -> …x+","new"\]/)
+})

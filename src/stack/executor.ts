@@ -41,7 +41,7 @@ const UPDATE_ATTEMPTS_MAX = 3
 const PORT_TIMEOUT_MS = 30_000
 const PORT_POLL_INTERVAL_MS = 50
 
-/** What lets another leader continue a deployment. */
+/** The stored progress, from which another leader can continue a deployment. */
 export interface Journal {
   /** A secret of the deployment. Request IDs derive from it, so a repeated step has no effect. */
   readonly salt: string
@@ -74,10 +74,12 @@ export class Executor {
   readonly #services: readonly ServiceStep[]
   readonly #waits: StepWaits
   readonly #signal: AbortSignal
-  /** By the service's name in the swarm. */
+  /** The services that have been deployed, by their name in the swarm. */
   readonly #deployed: Map<string, DeployedService>
   /** The waits that are over. A gate is checked again for each dependent. */
   readonly #settled = new Set<string>()
+  /** The names of the jobs that were found to be running. */
+  readonly #running = new Set<string>()
 
   constructor(context: ExecutorContext, plan: StackPlan, settings: DeploymentSettings) {
     this.#context = context
@@ -231,6 +233,7 @@ export class Executor {
     const progress = at((await fetchProgress(this.#api, [current.ID])).services, 0)
     const taskIds = runningTaskIds(progress)
     if (taskIds.length === 0) return
+    this.#running.add(service.Name)
     const rehearsal = new RecordingClient(this.#context.client)
     const change = (before: ServiceSpec): ServiceSpec => nextSpec(this.#plan, service, before)
     await update(new SwarmApi(rehearsal), progress.service, change, this.#requestOf(step))
@@ -269,13 +272,13 @@ export class Executor {
     current,
   }: ServiceStep): Pick<CallOptions, 'headers' | 'query'> {
     const { Name: name, Query: query, RegistryAuth: credentials } = service
-    const twin = dependencies
+    const source = dependencies
       .map((dependency) => this.#stepOf(dependency.name).service)
       .find((other) => imageOf(other) === imageOf(service) && !other.KeepsImage)
     const salt = this.#context.journal?.salt
     return {
       query: {
-        imageDigest: (twin && this.#deployedAs(twin.Name).digest) || undefined,
+        imageDigest: (source && this.#deployedAs(source.Name).digest) || undefined,
         ...query,
         ...(current && { skipUnchangedJob: '1' }),
         ...(current && this.#plan.desired.Compose && { skipUnchanged: '1' }),
@@ -310,7 +313,8 @@ export class Executor {
       this.#warnAboutEarlyJob(step)
     } else if (response.SkeinSkipped === true) {
       const rerun = `skein service update --force ${name}`
-      this.#context.print(`Job ${name} is unchanged. To run it again: ${rerun}`)
+      const note = this.#running.has(name) ? ', and still running.' : `. To run it again: ${rerun}`
+      this.#context.print(`Job ${name} is unchanged${note}`)
     } else await retryIfStopped(this.#context, current.ID)
     this.#warn(response.Warnings)
     return { id: current.ID, wasChanged }

@@ -104,14 +104,24 @@ function fieldLine({ Field, Before, After }: FieldChange): string {
   const text = (value: unknown): string =>
     format && typeof value === 'number' && value > 0 ? format(value) : valueText(value)
   const label = name.replace(/NanoCPUs$/, 'CPUs').replace(/(?<=Memory|Swap|Size)Bytes$/, '')
-  if (Before === undefined) return `+ ${label}: ${text(After)}`
-  if (After === undefined) return `- ${label}: ${text(Before)}`
-  return `~ ${label}: ${text(Before)} -> ${text(After)}`
+  if (Before === undefined) return `+ ${label}: ${truncate(text(After), VALUE_CHARACTERS_MAX)}`
+  if (After === undefined) return `- ${label}: ${truncate(text(Before), VALUE_CHARACTERS_MAX)}`
+  return `~ ${label}: ${changeText(text(Before), text(After))}`
+}
+
+/** Skips the start of two long values if they differ only after the part that would be shown. */
+function changeText(before: string, after: string): string {
+  let same = 0
+  while (same < before.length && before[same] === after[same]) same++
+  const start = same < VALUE_CHARACTERS_MAX - 1 ? 0 : same - VALUE_CHARACTERS_MAX / 4
+  const shown = (text: string): string =>
+    truncate(start === 0 ? text : `…${text.slice(start).toWellFormed()}`, VALUE_CHARACTERS_MAX)
+  return `${shown(before)} -> ${shown(after)}`
 }
 
 function valueText(value: unknown): string {
   const text = typeof value === 'string' && value !== '' ? value : JSON.stringify(value)
-  return truncate(text.replace(/(@sha256:[0-9a-f]{12})[0-9a-f]{52}$/, '$1'), VALUE_CHARACTERS_MAX)
+  return text.replace(/(@sha256:[0-9a-f]{12})[0-9a-f]{52}$/, '$1')
 }
 
 function taskLines({

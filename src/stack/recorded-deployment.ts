@@ -29,7 +29,7 @@ export async function fetchHistory(client: ApiClient, name: string): Promise<Sta
   const history = await client
     .request('GET /skein/stacks/{name}/deployments', { parameters: { name } })
     .catch(ignoreStatus(404))
-  return history ?? { Recorded: false, Deployments: [], OwnedLabels: {} }
+  return history ?? { Recorded: false, IsCurrent: true, Deployments: [], OwnedLabels: {} }
 }
 
 export function hasEnded({ State }: DeploymentJson): boolean {
@@ -44,7 +44,7 @@ interface Submit {
 }
 
 export class RecordedDeployment {
-  /** Repeats its requests while the daemon is away. */
+  /** Repeats its requests while the daemon is unreachable. */
   readonly client: ApiClient
   readonly #context: DeployContext
   readonly #signal: AbortSignal
@@ -198,10 +198,9 @@ export class RecordedDeployment {
       while (!hasEnded(this.#json) && !signal.aborted) await this.refresh(signal)
     } catch (error) {
       if (!signal.aborted && !isUnreachable(error)) throw error
-      const advice = `To try again: skein stack cancel ${stack}`
-      throw new CommandError(`The deployment could not be cancelled, and may continue. ${advice}`, {
-        cause: error,
-      })
+      const cause = isUnreachable(error) ? error.message : 'The swarm has not answered in time.'
+      const advice = `Run this on a manager that reaches the leader: skein stack cancel ${stack}`
+      throw new CommandError(`${cause}\nThe deployment may not have been cancelled. ${advice}`)
     }
   }
 
@@ -221,10 +220,12 @@ function isUnreachable(error: unknown): error is Error {
   )
 }
 
-/** Its requests must be safe to repeat. */
+/** Repeats the requests that fail in an outage, which must be safe to repeat. */
 class ReconnectingClient extends ApiClient {
   readonly #context: DeployContext
   readonly #stack: string
+  /** The time to give up on each path that is failing. Other paths may return outdated answers. */
+  readonly #deadlinesMs = new Map<string, number>()
   readonly #signal: AbortSignal
 
   constructor(context: DeployContext, stack: string) {
@@ -236,27 +237,30 @@ class ReconnectingClient extends ApiClient {
   }
 
   override async call(method: string, path: string, options: CallOptions = {}): Promise<unknown> {
-    let deadlineMs: number | undefined
     for (;;) {
       try {
-        return await this.#context.client.call(method, path, options)
+        const response = await this.#context.client.call(method, path, options)
+        this.#deadlinesMs.delete(path)
+        return response
       } catch (error) {
         if (!isUnreachable(error)) throw error
+        const deadlineMs = this.#deadlinesMs.get(path)
         // A swarm that has lost its quorum refuses a deployment, as it does any other change.
-        if (method !== 'GET' && error instanceof ApiError && deadlineMs === undefined)
-          throw this.#lost(error)
-        if (deadlineMs === undefined)
-          this.#context.warn('Lost contact with the swarm; reconnecting')
-        deadlineMs ??= this.#context.now() + RECONNECT_TIMEOUT_MS
-        if (this.#context.now() >= deadlineMs || this.#signal.aborted) throw this.#lost(error)
+        const isRefused = method !== 'GET' && error instanceof ApiError && deadlineMs === undefined
+        if (isRefused || this.#signal.aborted || this.#context.now() >= (deadlineMs ?? Infinity))
+          throw new ConnectionError(`${error.message}\n${this.#advice(method)}`, { cause: error })
+        if (deadlineMs === undefined) {
+          this.#context.warn('Lost contact with the swarm; trying again')
+          this.#deadlinesMs.set(path, this.#context.now() + RECONNECT_TIMEOUT_MS)
+        }
       }
       await sleep(RECONNECT_DELAY_MS)
     }
   }
 
-  #lost(cause: Error): Error {
-    const advice = `To see its result, or to follow it: skein stack attach ${this.#stack}`
-    const text = `A deployment that the swarm has accepted continues without this client. ${advice}`
-    return new ConnectionError(`${cause.message}\n${text}`, { cause })
+  #advice(method: string): string {
+    return method === 'GET'
+      ? `The deployment continues on the leader. To follow it: skein stack attach ${this.#stack}`
+      : `The deployment may not have been submitted. To check: skein stack history ${this.#stack}`
   }
 }

@@ -5,9 +5,9 @@ import type { SecretOrConfigBody } from '../secrets/secret-json.ts'
 
 /** An object in a stack file. */
 interface DesiredObject {
-  /** Its name in the file. */
+  /** The name in the file. */
   readonly Key: string
-  /** Its name in the swarm. */
+  /** The name in the swarm. */
   readonly Name: string
   /** The start of a message about it, such as `compose.yaml:4: services.web: `. */
   readonly Location: string
@@ -82,7 +82,7 @@ export interface DeploymentSettings {
 export interface DeploymentRequestJson extends DeploymentSettings {
   /** Absent for a rollback. */
   readonly Stack?: DesiredStack
-  /** For a rollback, the ID of the deployment to undo. The default is the stack's last change. */
+  /** The ID of the deployment that a rollback undoes. The default is the stack's last change. */
   readonly Undoes?: string
 }
 
@@ -106,8 +106,10 @@ export interface DeploymentJson extends DeploymentProgress {
 export interface StackHistoryJson {
   /** False until the swarm has switched to format 5. The client then runs the steps itself. */
   readonly Recorded: boolean
+  /** False if this manager has lost contact with the leader, so that the list may be outdated. */
+  readonly IsCurrent: boolean
   /** Newest first, without their `Lines`. */
   readonly Deployments: readonly DeploymentJson[]
-  /** For each service, the `skein.*` labels that deployments have set. */
+  /** The `skein.*` labels that deployments have set on each service. */
   readonly OwnedLabels: Readonly<Record<string, Labels>>
 }

@@ -1,6 +1,7 @@
 /** `skein stack attach`, `cancel`, `history` and `rollback` */
 import type { DeploymentJson } from '../../api/stacks/deployment-json.ts'
 import { printableLine } from '../../base/printable.ts'
+import { nameList } from '../../base/wording.ts'
 import { checkStackName } from '../../stack/objects.ts'
 import { RecordedDeployment, fetchHistory, hasEnded } from '../../stack/recorded-deployment.ts'
 import { waitText } from '../../stack/wait-text.ts'
@@ -22,11 +23,15 @@ const QUIET_FLAG: Flag = {
 
 /** Resolves to the stack's deployments, newest first. @throws CommandError if it has none */
 async function deploymentsOf(
-  { client }: CommandContext,
+  { client, console }: CommandContext,
   args: Arguments,
 ): Promise<readonly [DeploymentJson, ...DeploymentJson[]]> {
   const stack = checkStackName(args.positionals[0] ?? '')
-  const { Recorded: isRecorded, Deployments: all } = await fetchHistory(client, stack)
+  const { Recorded: isRecorded, IsCurrent, Deployments: all } = await fetchHistory(client, stack)
+  if (!IsCurrent)
+    console.writeError(
+      'Warning: this manager has lost contact with the leader, and may be behind.\n',
+    )
   if (all[0] !== undefined) return [all[0], ...all.slice(1)]
   throw new CommandError(
     isRecorded
@@ -65,11 +70,15 @@ export const history: Command = {
   },
 }
 
-function messageOf({ State, Wait, Result, CancelledBy, IsRollback }: DeploymentJson): string {
+function messageOf(deployment: DeploymentJson): string {
+  const { State, Wait, Result, CancelledBy, Undoes, Remaining, ServiceIDs } = deployment
   if (State === 'running') return waitText(Wait)
-  if (State === 'cancelled' && CancelledBy) return `by ${CancelledBy}`
   if (State === 'failed') return Result?.Reasons[0] ?? ''
-  return IsRollback && State === 'succeeded' ? 'rolled back' : ''
+  if (State !== 'cancelled' && State !== 'superseded')
+    return Undoes === undefined ? '' : `undid ${Undoes.join(', ')}`
+  const untouched = ServiceIDs === undefined ? 'before any change' : 'after every change'
+  const progress = Remaining.length > 0 ? `before ${nameList(Remaining)}` : untouched
+  return CancelledBy ? `by ${CancelledBy}, ${progress}` : progress
 }
 
 export const attach: Command = {
@@ -82,10 +91,15 @@ export const attach: Command = {
     const context = withReporting(command)
     const [{ ID: id, Stack: stack }] = await deploymentsOf(context, args)
     const json = await context.client.request('GET /skein/deployments/{id}', { parameters: { id } })
-    context.print(`Deployment ${json.Number} of ${stack}: ${json.State}`)
+    const subject = `Deployment ${json.Number} of ${stack}`
+    context.print(`${subject}, submitted ${agoText(json.CreatedAt, context.now())}`)
     const deployment = new RecordedDeployment(context, json)
     // The services of a deployment that has ended may have changed since.
-    if (hasEnded(json)) return await deployment.followToEnd().then(() => 0)
+    if (hasEnded(json)) {
+      await deployment.followToEnd()
+      context.print(`${subject}: ${json.State}`)
+      return 0
+    }
     const settings = { Waits: 'all', TimeoutMs: 0 } as const
     return await followDeployment(context, deployment, {
       stack,

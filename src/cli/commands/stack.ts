@@ -83,7 +83,7 @@ export const deploy: Command = withDryRun({
   ],
   async run(context, args) {
     const options = parseDeployOptions(context, args, args.positionals[0] ?? '')
-    // As in Docker, --detach makes every change at once.
+    // As in Docker, --detach makes every change immediately.
     const settings = { ...options.settings, ...(args.flag('detach') && { Waits: 'none' as const }) }
     return await deployStack(context, args, loadStackFiles(context, args), { ...options, settings })
   },

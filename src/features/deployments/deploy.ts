@@ -89,7 +89,7 @@ function journalOf(run: Run, { salt, Stack: stack }: StoredRequest): Journal {
       return run.isCancelled
     },
     async onDeployed(name, service, labels) {
-      // What is edited in the dashboard is an operator's change.
+      // An edit in the dashboard is an operator's change.
       if (stack?.EditedFrom === undefined) run.ownedLabels[name] = labels
       await run.onDeployed(name, service)
     },

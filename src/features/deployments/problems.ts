@@ -5,7 +5,7 @@ import { waitText } from '../../stack/wait-text.ts'
 import { isActive, isSuccess, type Deployment } from '../../store/tables/deployments.ts'
 import type { DeploymentWait } from '../../store/tables/deployments.ts'
 import type { StoreView } from '../../store/view.ts'
-import { describe, lastStarted, queueOf, servicesOf } from './history.ts'
+import { lastStarted, queueOf, servicesOf } from './history.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
 import { serviceState } from '../../control/state/service-state.ts'
 
@@ -21,7 +21,13 @@ export function deploymentProblems(store: StoreView): Problem[] {
     if (finding === undefined) return []
     const subject = { SubjectID: identifierFrom('stack', stack), Subject: stack }
     const Since = isActive(state) ? meta.createdAt : meta.updatedAt
-    return { Kind: 'deployment-incomplete', ...subject, State: state, Since, ...finding }
+    return {
+      Kind: 'deployment-incomplete',
+      ...subject,
+      State: isActive(state) ? 'deploying' : state,
+      Since,
+      ...finding,
+    }
   })
 }
 
@@ -35,13 +41,17 @@ function unfinished(deployment: Deployment): Finding {
   }
   const next = (wait && advice[wait.For]) ?? `to follow it: skein stack attach ${stack}`
   return {
-    Reason: `${describe(deployment)}: ${waitText(wait)}${remainder(deployment)}`,
+    Reason: `${subjectOf(deployment)} is ${waitText(wait)}${remainder(deployment)}`,
     Advice: `${next}; ${cancel}`,
     // Each step restarts the delay of an alert.
     AwaitedTask: String(meta.version),
     // Once every change has been made, the services' own problems say what is missing.
     ...(ids !== undefined && { Intended: true }),
   }
+}
+
+function subjectOf({ number, user }: Deployment): string {
+  return `deployment ${number}${user && ` by ${user}`}`
 }
 
 function remainder({ progress: { Remaining: names } }: Deployment): string {
@@ -52,9 +62,10 @@ function stopped(store: StoreView, deployment: Deployment): Finding | undefined 
   const { stack, state, progress } = deployment
   if (servicesOf(store, stack).length === 0 || isResolved(store, deployment)) return undefined
   const [reason = ''] = state === 'failed' ? (progress.Result?.Reasons ?? []) : []
-  const outcome = state === 'failed' ? `failed (${reason.replace(/\.$/, '')})` : `${state} halfway`
+  const cause = reason && `: ${reason.replace(/\.$/, '')}`
+  const outcome = progress.ServiceIDs === undefined ? 'stopped halfway' : 'did not converge'
   return {
-    Reason: `${describe(deployment)}: ${outcome}${remainder(deployment)}`,
+    Reason: `${subjectOf(deployment)} ${outcome}${cause}${remainder(deployment)}`,
     Advice: `deploy the stack again, or return to the last version: skein stack rollback ${stack}`,
   }
 }

@@ -12,7 +12,7 @@ import { cleanUp } from './history.ts'
 export class Queues implements LoopBody {
   readonly #components: LeaderComponents
   readonly #signal: AbortSignal
-  /** By the name of the stack. */
+  /** The loops, by the name of their stack. */
   readonly #loops = new Map<string, LoopHandle>()
 
   constructor(components: LeaderComponents, signal: AbortSignal) {

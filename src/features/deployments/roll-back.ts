@@ -1,6 +1,5 @@
 /** Carries out a deployment that returns a stack to its state before its last change. */
 import { isJob } from '../../api/problems/task-history.ts'
-import { CommandError } from '../../base/command-error.ts'
 import { nameList } from '../../base/wording.ts'
 import { fetchProgress } from '../../stack/progress/progress-state.ts'
 import { DeploymentStop, resultOf } from '../../stack/result.ts'
@@ -9,20 +8,13 @@ import { Rollback } from '../../stack/rollback/rollback.ts'
 import { StepWaits, runningTaskIds } from '../../stack/step-waits.ts'
 import { channelId } from '../../store/tables/channels.ts'
 import { converge } from './convergence.ts'
-import { hasStarted, historyOf, lastChange } from './history.ts'
 import type { StoredRequest } from './request.ts'
-import { readPoint, type RollbackPoint } from './rollback-point.ts'
+import { undoneBy, type Undone } from './rollback-point.ts'
 import type { Run } from './run.ts'
-
-interface Undone {
-  readonly id: string
-  readonly number: number
-  readonly point: RollbackPoint
-}
 
 export async function rollBackStack(run: Run, request: StoredRequest): Promise<void> {
   const { store, name, api, context, components } = run
-  const undone = undoneBy(run, request)
+  const undone = undoneBy(store, name, request)
   const [{ point }] = undone
   const changes = undone.flatMap((each) => each.point.changes)
   const { ownedLabels } = run
@@ -36,6 +28,7 @@ export async function rollBackStack(run: Run, request: StoredRequest): Promise<v
     if (request.Unattended !== true) await spareMigrations(run, request, rollback)
     if (run.isInterrupted) throw new DeploymentStop(resultOf('interrupted', 'Nothing was changed.'))
     announce(run, request, undone)
+    run.update({ Undoes: undone.map(({ number }) => number) })
     await run.start(point.specs.map(({ Name }) => Name))
   }
   // The policy accepts the images of the recorded bundle.
@@ -49,26 +42,6 @@ export async function rollBackStack(run: Run, request: StoredRequest): Promise<v
   await run.end(
     faults.length === 0 ? result : resultOf('failed', ...faults, ...(result?.Reasons ?? [])),
     () => undone.map(({ id }) => ({ type: 'remove', table: 'deploymentData', id })),
-  )
-}
-
-/** Returns the deployments to undo, oldest first. @throws CommandError if there are none */
-function undoneBy({ store, name, id }: Run, { Undoes }: StoredRequest): [Undone, ...Undone[]] {
-  const last = historyOf(store, name).findLast((each) => hasStarted(each) && each.id !== id)
-  if (Undoes !== undefined && last?.id !== Undoes)
-    throw new CommandError('another deployment has changed the stack since')
-  const candidates = Undoes === undefined || last === undefined ? lastChange(store, name) : [last]
-  const undone = candidates.flatMap((each) => {
-    const point = readPoint(store, each.id)
-    return point === undefined ? [] : { id: each.id, number: each.number, point }
-  })
-  // Only a channel removes the stack that it has just created.
-  const start = undone.findLastIndex(({ point }) => point.specs.length === 0 && !Undoes)
-  const [first, ...rest] = undone.slice(start + 1)
-  if (first !== undefined) return [first, ...rest]
-  throw new CommandError(
-    `Stack ${name} has no earlier version to return to. The swarm keeps only the one before the ` +
-      `last change. To see its deployments: skein stack history ${name}`,
   )
 }
 

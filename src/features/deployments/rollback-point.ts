@@ -1,4 +1,6 @@
-/** Saves the state of a stack with the deployment that is about to change it. */
+/** Saves the state of a stack before a deployment changes it, and finds it for a rollback. */
+import type { DeploymentRequestJson } from '../../api/stacks/deployment-json.ts'
+import { invalidArgument } from '../../base/errors.ts'
 import { nounOf } from '../../control/commands/secret-commands.ts'
 import type { StackPlan } from '../../stack/plan.ts'
 import { completeRecord } from '../../stack/rollback/bundle-record.ts'
@@ -7,9 +9,11 @@ import type { SavedStack } from '../../stack/rollback/saved-stack.ts'
 import type { Step } from '../../stack/steps.ts'
 import { fileReferences } from '../../store/specs/file-references.ts'
 import type { Labels } from '../../store/specs/spec.ts'
+import { isActive } from '../../store/tables/deployments.ts'
 import { sealedContent } from '../../store/tables/secrets.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
+import { hasStarted, historyOf, lastChange } from './history.ts'
 import type { StoredRequest } from './request.ts'
 import type { Run } from './run.ts'
 
@@ -56,4 +60,32 @@ function changeOf(step: Step): string {
 export function readPoint(store: StoreView, deploymentId: string): RollbackPoint | undefined {
   const data = store.get('deploymentData', deploymentId)
   return data && (unsealStack(data) as RollbackPoint)
+}
+
+export interface Undone {
+  readonly id: string
+  readonly number: number
+  readonly point: RollbackPoint
+}
+
+/** Returns the deployments to undo, oldest first. @throws INVALID_ARGUMENT if there are none */
+export function undoneBy(
+  store: StoreView,
+  stack: string,
+  { Undoes }: DeploymentRequestJson,
+): [Undone, ...Undone[]] {
+  const last = historyOf(store, stack).findLast((each) => hasStarted(each) && !isActive(each.state))
+  if (Undoes !== undefined && last?.id !== Undoes)
+    throw invalidArgument(`stack ${stack} has been changed by another deployment since`)
+  const candidates = Undoes === undefined || last === undefined ? lastChange(store, stack) : [last]
+  const undone = candidates.flatMap(({ id, number }) => {
+    const point = readPoint(store, id)
+    return point === undefined ? [] : { id, number, point }
+  })
+  // Only a channel removes the stack that it has just created.
+  const start = undone.findLastIndex(({ point }) => point.specs.length === 0 && !Undoes)
+  const [first, ...rest] = undone.slice(start + 1)
+  if (first !== undefined) return [first, ...rest]
+  const advice = 'deploy the files of that version instead'
+  throw invalidArgument(`stack ${stack} has no earlier version on record; ${advice}`)
 }

@@ -20,7 +20,7 @@ import { describe, historyOf, lastStarted, queueOf } from './history.ts'
 /** The number of deployments that can be running or waiting for one stack. */
 const QUEUE_MAX = 10
 
-/** How long a request waits for a change. */
+/** Maximum time that a request waits for a change. */
 const WATCH_TIMEOUT_MS = 5_000
 
 export function deploymentRoutes(components: ApiComponents): readonly Route[] {
@@ -31,6 +31,7 @@ export function deploymentRoutes(components: ApiComponents): readonly Route[] {
       const history = historyOf(store, stack).toReversed()
       return json({
         Recorded: features(store).deployments,
+        IsCurrent: components.swarm.freshness().isCurrent,
         Deployments: history.map((each) => ({ ...jsonOf(store, each, request), Lines: [] })),
         OwnedLabels: lastStarted(store, stack)?.ownedLabels ?? {},
       })
@@ -68,6 +69,9 @@ async function submit(components: ApiComponents, request: ApiRequest): Promise<v
   const [stack, { requestId: id, requester }] = [parameter(request, 'name'), request]
   if (!/^[A-Za-z0-9][\w.-]{0,254}$/.test(stack)) throw invalidArgument('invalid stack name')
   const body = await readRequest(request)
+  // A rollback that has to wait may find something to undo by then.
+  if (body.Stack === undefined && queueOf(store, stack).length === 0)
+    (await import('./rollback-point.ts')).undoneBy(store, stack, body)
   const parts = await packRequest(store, id, { ...body, salt: newIdentifier(components.random) })
   const writes = parts.map((object): Action => ({
     type: 'create',
@@ -111,7 +115,7 @@ function nextNumber(store: StoreView, stack: string): number {
   throw new SwarmError('RESOURCE_EXHAUSTED', message)
 }
 
-/** A replica that lags behind may not have the record yet, so that is waited for, too. */
+/** Also waits for a record that a lagging replica does not have yet. @throws UNAVAILABLE */
 async function changed(
   components: ApiComponents,
   { id, after }: { readonly id: string; readonly after: number },
@@ -120,6 +124,9 @@ async function changed(
   const { store } = requireManager(components)
   const isNewer = (): boolean => (store.get('deployments', id)?.meta.version ?? 0) > after
   if (isNewer()) return
+  // Otherwise a client would wait in silence, and would not try another manager.
+  if (!components.swarm.freshness().isCurrent)
+    throw new SwarmError('UNAVAILABLE', 'this manager has lost contact with the leader')
   const found = new AbortController()
   const unsubscribe = store.onCommit(() => isNewer() && found.abort())
   await pause(components.clock, WATCH_TIMEOUT_MS, AbortSignal.any([signal, found.signal])).finally(

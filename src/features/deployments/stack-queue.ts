@@ -13,7 +13,7 @@ import { partsOf, unpackRequest } from './request.ts'
 import { rollBackStack } from './roll-back.ts'
 import { Run, type RunComponents } from './run.ts'
 
-/** How long the parts of a large request may take to arrive. */
+/** Time limit for the parts of a large request to arrive. */
 const PARTS_TIMEOUT_MS = 300_000
 
 /** The loop's backoff spreads these over a few minutes. */

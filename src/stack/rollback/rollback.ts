@@ -41,7 +41,7 @@ export interface RollbackContext extends StackAccess, Pick<DeployContext, 'print
 export class Rollback {
   readonly #context: RollbackContext
   readonly #saved: SavedStack
-  /** By the name of the object. */
+  /** The rejections, by the name or ID of their object. */
   readonly #faults = new Map<string, string>()
 
   constructor(context: RollbackContext, saved: SavedStack) {
@@ -49,7 +49,7 @@ export class Rollback {
     this.#saved = saved
   }
 
-  /** What could not be restored. */
+  /** The reasons why objects could not be restored. */
   get faults(): string[] {
     return [...this.#faults.values()]
   }

@@ -33,7 +33,7 @@ export interface SavedStack {
   /** What the deployment does, as in `create network shop_default`. The rest is an operator's. */
   readonly changes: readonly string[]
   readonly networkIds: readonly string[]
-  /** Those of the whole swarm, because a deployment can adopt one. */
+  /** The secrets and configs of the whole swarm, because a deployment can adopt one. */
   readonly files: Readonly<Record<FileTable, readonly SavedFile[]>>
 }
 

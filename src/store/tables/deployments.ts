@@ -73,6 +73,8 @@ export interface DeploymentProgress {
   readonly Remaining: readonly string[]
   /** Present once every change has been made. */
   readonly ServiceIDs?: readonly string[] | undefined
+  /** The numbers of the deployments that a rollback undoes. */
+  readonly Undoes?: readonly number[]
   readonly Result?: DeploymentResult | undefined
 }
 
@@ -98,9 +100,9 @@ export interface Deployment extends StoredObject {
   /** Asks the leader to stop. `isInterrupt` stands for Ctrl-C, which Swarm's rules treat gently. */
   readonly cancel?: { readonly user: string; readonly isInterrupt: boolean }
   readonly progress: DeploymentProgress
-  /** By the service's name. A new leader continues after these. */
+  /** The services that have been deployed, by name. A new leader continues after them. */
   readonly deployed: Readonly<Record<string, DeployedService>>
-  /** For each service, the `skein.*` labels that deployments have set. Absent until it starts. */
+  /** The `skein.*` labels that deployments have set on each service. Absent until it starts. */
   readonly ownedLabels?: Readonly<Record<string, Labels>>
 }
 

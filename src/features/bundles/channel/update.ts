@@ -213,7 +213,12 @@ async function undo(session: Session, update: ChannelUpdate): Promise<readonly s
     Unattended: true,
     Undoes,
   } as const
-  await RecordedDeployment.submit(context, { name, id, request })
+  try {
+    await RecordedDeployment.submit(context, { name, id, request })
+  } catch (error) {
+    if (isRejection(error)) return [error.message]
+    throw error
+  }
   const result = await follow(session, id)
   return result === undefined || result.Kind === 'ready' ? [] : result.Reasons
 }
