@@ -216,7 +216,12 @@ export interface CommandResult {
 export function run(
   command: string,
   arguments_: readonly string[],
-  options: { readonly env?: Readonly<Record<string, string>>; readonly timeoutMs?: number } = {},
+  options: {
+    readonly env?: Readonly<Record<string, string>>
+    readonly timeoutMs?: number
+    /** Sends SIGKILL when it aborts. */
+    readonly kill?: AbortSignal | undefined
+  } = {},
 ): Promise<CommandResult> {
   return new Promise((done, fail) => {
     const child = spawn(command, arguments_, {
@@ -224,6 +229,7 @@ export function run(
       stdio: ['ignore', 'pipe', 'pipe'],
       timeout: (options.timeoutMs ?? COMMAND_TIMEOUT_MS) * TIMEOUT_FACTOR,
     })
+    options.kill?.addEventListener('abort', () => child.kill('SIGKILL'))
     const output = { stdout: '', stderr: '' }
     child.stdout.on('data', (chunk: Buffer) => (output.stdout += chunk.toString()))
     child.stderr.on('data', (chunk: Buffer) => (output.stderr += chunk.toString()))

@@ -86,6 +86,14 @@ export const COMMANDS: Readonly<Record<CommandKind, Command>> = {
     deployments.start(manager, random, { isBroken: true }),
   'abandon-deployment': ({ deployments }, manager, random) =>
     deployments.start(manager, random, { timeout: '1s' }),
+  'kill-client': ({ deployments }, manager, random) =>
+    deployments.start(manager, random, { interruption: 'kill' }),
+  'cancel-deployment': ({ deployments }, manager, random) =>
+    deployments.start(manager, random, { interruption: 'cancel' }),
+  'detach-deployment': ({ deployments }, manager, random) =>
+    deployments.start(manager, random, { interruption: 'detach' }),
+  'race-deployments': ({ deployments }, manager, random) => deployments.race(manager, random),
+  'roll-back-stack': ({ deployments }, manager) => Promise.resolve(deployments.rollBack(manager)),
   publish: ({ channel }, manager, random) => channel.publish(manager, random),
   'publish-broken': ({ channel }, manager, random) =>
     channel.publish(manager, random, { isBroken: true }),

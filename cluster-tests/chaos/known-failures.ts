@@ -4,8 +4,6 @@
  * reports it into a violation.
  */
 export const KNOWN_FAILURES = {
-  'half-deployed':
-    'a deployment whose client has failed or was cut off stays half done, and status --check passes',
   'kept-volume-fills-disk':
     'the volume that a takeover keeps leaves no space for the next copy, so the pair has no standby',
 } as const

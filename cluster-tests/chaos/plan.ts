@@ -79,6 +79,7 @@ export const FEATURE_COMMAND_KINDS = [
   ['canary-to-promote', 'canary-to-abort', 'broken-canary', 'canary-to-promote'],
   ['publish', 'publish', 'publish-broken'],
   ['abandon-deployment', 'broken-migration', 'deploy', 'deploy', 'deploy'],
+  ['kill-client', 'race-deployments', 'cancel-deployment', 'roll-back-stack', 'detach-deployment'],
   ['decide-canary'],
 ] as const
 

@@ -2,7 +2,17 @@
 import { KNOWN_FAILURES } from './known-failures.ts'
 
 const EVENTS = {
-  deployments: ['started', 'finished', 'stopped by a failed migration'],
+  deployments: [
+    'started',
+    'finished',
+    'stopped by a failed migration',
+    'clients killed',
+    'raced',
+    'cancelled',
+    'detached',
+    'rolled back',
+    'found incomplete',
+  ],
   channel: ['published', 'applied', 'rolled back'],
   canaries: ['started', 'promoted', 'aborted', 'failed'],
   sites: ['scaled', 'updated while offline'],

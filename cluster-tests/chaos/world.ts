@@ -30,7 +30,7 @@ import { LAN, PAIRED, WORKLOADS, type Workload } from './workloads.ts'
 const COMMAND_TIMEOUT_MS = 6_000
 const SLOW_COMMAND_TIMEOUT_MS = 60_000
 const SLOW_COMMANDS =
-  /^(?:trust|swarm (?:init|upgrade)|task take-over|deploy|bundle (?:apply|check)|volume restore)/
+  /^(?:trust|swarm (?:init|upgrade)|task take-over|deploy|stack rollback|bundle (?:apply|check)|volume restore)/
 const HISTORY_TEXT_MAX = 200
 
 export class World {
@@ -138,19 +138,23 @@ export class World {
   }
 
   /** Runs the CLI without adding to the history. */
-  ask({ daemon }: Machine, ...args: readonly string[]): Promise<CommandResult> {
-    const env = { SKEIN_HOST: `unix://${daemon.socket}`, XDG_CONFIG_HOME: this.path('config') }
-    const isSlow = SLOW_COMMANDS.test(args.join(' '))
-    return run(SKEIN, args, {
-      env,
-      timeoutMs: isSlow ? SLOW_COMMAND_TIMEOUT_MS : COMMAND_TIMEOUT_MS,
-    })
+  ask(machine: Machine, ...args: readonly string[]): Promise<CommandResult> {
+    return this.#run(machine, args)
   }
 
   /** Runs a command that a fault may prevent. Returns whether it succeeded. */
-  async attempt(machine: Machine, ...args: readonly string[]): Promise<boolean> {
+  attempt(machine: Machine, ...args: readonly string[]): Promise<boolean> {
+    return this.attemptUntil(undefined, machine, args)
+  }
+
+  /** Like {@link attempt}, but kills the command without warning when `kill` aborts. */
+  async attemptUntil(
+    kill: AbortSignal | undefined,
+    machine: Machine,
+    args: readonly string[],
+  ): Promise<boolean> {
     assert(!this.hasEnded)
-    const { code, stderr } = await this.ask(machine, ...args)
+    const { code, stderr } = await this.#run(machine, args, kill)
     const shown = args.join(' ').replace(/ --(?:restart-delay|token) .*/s, ' …')
     const outcome =
       code === 0 ? '' : ` -> exit ${code}: ${shorten(stderr.slice(-HISTORY_TEXT_MAX))}`
@@ -165,6 +169,13 @@ export class World {
   async must(machine: Machine, ...args: readonly string[]): Promise<void> {
     if (await this.attempt(machine, ...args)) return
     throw new Violation('commands work on a healthy swarm', ['the last command failed'])
+  }
+
+  #run({ daemon }: Machine, args: readonly string[], kill?: AbortSignal): Promise<CommandResult> {
+    const env = { SKEIN_HOST: `unix://${daemon.socket}`, XDG_CONFIG_HOME: this.path('config') }
+    const isSlow = SLOW_COMMANDS.test(args.join(' '))
+    const timeoutMs = isSlow ? SLOW_COMMAND_TIMEOUT_MS : COMMAND_TIMEOUT_MS
+    return run(SKEIN, args, { env, timeoutMs, kill })
   }
 }
 

@@ -5,6 +5,7 @@ import test from 'ava'
 import { skein, skeinOk, until, type CommandResult } from '../../scripts/daemon-process.ts'
 import { firstMissing, testRequiring } from '../../src/base/testing/needs.ts'
 import { findFilesContaining } from '../harness/disk-search.ts'
+import { Shop, stepsOf } from '../harness/shop.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const NEEDS = ['root', 'mounts', 'busybox'] as const
@@ -136,6 +137,21 @@ containerTest('a one-shot service succeeds, and a failed one stops its dependent
   t.regex(stderr, /first run: skein service update --force bad_migrate$/m)
   t.like(await deploy('good', services('true')), { code: 0 })
   t.is(await problemOf('good_seed'), undefined)
+})
+
+containerTest('a deployment outlives its client, and the next one waits for it', async (t) => {
+  const shop = new Shop(swarm, 'gated')
+  const release = shop.hold('migrate', 1)
+  const first = shop.deploy(node, 1)
+  await shop.untilLogged('migrate begins 1')
+  await first.kill('SIGKILL')
+  const second = shop.deploy(node, 2)
+  await shop.untilDeployment(node, 2, 'queued')
+  release()
+  const { code, stdout, stderr } = await second.result
+  t.is(code, 0, stderr)
+  t.regex(stdout, /^Waiting for deployment 1 of gated/m)
+  t.deepEqual(shop.log(), [...stepsOf(1), ...stepsOf(2)])
 })
 
 containerTest('doctor checks the selected daemon, and knows its ports', async (t) => {
