@@ -25,7 +25,7 @@ import { isGated } from './gate-order.ts'
 import { nextSpec } from './next-spec.ts'
 import type { StackPlan } from './plan.ts'
 import { conflictsWith, portName, portsOf, withoutPorts } from './port-conflicts.ts'
-import { fetchProgress } from './progress/progress-state.ts'
+import { fetchProgress, type ServiceProgress } from './progress/progress-state.ts'
 import { RecordingClient } from './recording-client.ts'
 import { isOutage } from './request-errors.ts'
 import { DeploymentStop, resultOf } from './result.ts'
@@ -215,7 +215,7 @@ export class Executor {
       if (hasRun && condition === 'service_completed_successfully')
         await this.#once(`copy ${id}`, () => copyVolumes(this.#context, this.#plan.name))
     }
-    await this.#once(`before ${step.name}`, () => this.#spareMigration(step))
+    await this.#once(`before ${step.name}`, () => this.#spareMigrations(step))
   }
 
   async #once(key: string, wait: () => Promise<void>): Promise<void> {
@@ -223,21 +223,43 @@ export class Executor {
     this.#settled.add(key)
   }
 
-  /** Lets a job finish, if it is running and the deployment is about to replace it. */
-  async #spareMigration(step: ServiceStep): Promise<void> {
-    const { current, service } = step
+  /** Lets running jobs finish, if the deployment is about to replace them or a service they use. */
+  async #spareMigrations(step: ServiceStep): Promise<void> {
+    if (step.current === undefined) return
+    for (const { name, current: job } of this.#withDependents(step)) {
+      if (job === undefined || !this.#isMigration(name, job)) continue
+      const taskIds = runningTaskIds(await this.#progressOf(job))
+      if (taskIds.length === 0) continue
+      this.#running.add(job.Spec.Name)
+      const { service, done } = await this.#progressOf(step.current)
+      // The job may be waiting for the very service that this deployment repairs.
+      if (job !== step.current && done === 0) return
+      const rehearsal = new RecordingClient(this.#context.client)
+      const change = (before: ServiceSpec): ServiceSpec =>
+        nextSpec(this.#plan, step.service, before)
+      await update(new SwarmApi(rehearsal), service, change, this.#requestOf(step))
+      if ((await rehearsal.predict()).Changed) await this.#waits.forMigration(job, taskIds)
+    }
+  }
+
+  /** Returns a step and those that depend on it, directly or through each other. */
+  #withDependents(step: ServiceStep): ServiceStep[] {
+    const steps = [step]
+    // Each service comes after its dependencies.
+    for (const each of this.#services)
+      if (each.dependencies.some(({ name }) => steps.includes(this.#stepOf(name)))) steps.push(each)
+    return steps
+  }
+
+  #isMigration(key: string, service: ServiceJson): boolean {
     const isAwaited = this.#services
       .flatMap(({ dependencies }) => dependencies)
-      .some(({ name, condition }) => name === step.name && condition.endsWith('successfully'))
-    if (!current || hasSchedule(current.Spec.Labels) || !(isAwaited || isJob(current))) return
-    const progress = at((await fetchProgress(this.#api, [current.ID])).services, 0)
-    const taskIds = runningTaskIds(progress)
-    if (taskIds.length === 0) return
-    this.#running.add(service.Name)
-    const rehearsal = new RecordingClient(this.#context.client)
-    const change = (before: ServiceSpec): ServiceSpec => nextSpec(this.#plan, service, before)
-    await update(new SwarmApi(rehearsal), progress.service, change, this.#requestOf(step))
-    if ((await rehearsal.predict()).Changed) await this.#waits.forMigration(current, taskIds)
+      .some(({ name, condition }) => name === key && condition.endsWith('successfully'))
+    return !hasSchedule(service.Spec.Labels) && (isAwaited || isJob(service))
+  }
+
+  async #progressOf({ ID: id }: ServiceJson): Promise<ServiceProgress> {
+    return at((await fetchProgress(this.#api, [id])).services, 0)
   }
 
   /**

@@ -140,7 +140,7 @@ export class StepWaits {
   /** Waits until a job's running tasks have ended. @throws DeploymentStop */
   async forMigration(service: ServiceJson, taskIds: readonly string[]): Promise<void> {
     const { Name: name } = service.Spec
-    this.#context.print(`Waiting for ${name} to finish: changing it now would stop it halfway`)
+    this.#context.print(`Waiting for ${name} to finish: deploying now could stop it halfway`)
     let last: ServiceProgress | undefined
     for await (const poll of this.#watch(service.ID, 'service_completed_successfully')) {
       last = poll.progress
