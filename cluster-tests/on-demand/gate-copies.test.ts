@@ -1,4 +1,6 @@
 /** The copies that a deployment makes after a migration, before it deploys the app. */
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { ApiClient } from '../../src/client/connection.ts'
@@ -47,16 +49,42 @@ function schemaOn(site: Site, { daemon }: Machine): Promise<string> {
   return until('the database', () => site.get(daemon.host, PORT), 90_000)
 }
 
-siteTest('a standby that takes over right after a migration has the new schema', async (t) => {
+/** Deploys a database with a standby, a migration that writes to its volume, and an app. */
+function deploy(site: Site, schema: string): Promise<string> {
+  const common = { image: IMAGE, 'x-skein-templates': true }
+  const services = {
+    db: {
+      ...common,
+      command: ['sh', '-c', SERVER],
+      environment: ['NODE={{.Node.Hostname}}', 'SERVICE={{.Service.Name}}'],
+      ports: [`${PORT}:80`],
+      volumes: ['data:/data'],
+      deploy: { labels: { 'skein.standby': '5s', 'skein.standby.copy-interval': '24h' } },
+    },
+    migrate: {
+      ...common,
+      command: ['sh', '-c', `echo ${schema} >/data/index.html`],
+      volumes: ['data:/data'],
+      depends_on: ['db'],
+    },
+    app: {
+      ...common,
+      environment: { SCHEMA: schema },
+      depends_on: { migrate: { condition: 'service_completed_successfully' } },
+    },
+  }
+  const file = join(site.directory, 'compose.yml')
+  writeFileSync(file, JSON.stringify({ name: 'shop', services, volumes: { data: {} } }))
+  return site.ok('deploy', '-c', file)
+}
+
+siteTest('a standby that takes over right after a deployment has the new schema', async (t) => {
   await using site = await Site.formed({ size: 2, role: 'manager' })
   t.deepEqual(await copy(site), [])
-  await createDatabase(site, RARE_STANDBY)
+  await deploy(site, 'v1')
   const { primary, standby } = await untilPaired(site, 'shop_db')
 
-  for (const schema of ['v1', 'v2']) {
-    await migrate(site, schema)
-    t.deepEqual(await copy(site), ['Copying the volumes of shop_db'])
-  }
+  t.regex(await deploy(site, 'v2'), /^Copying the volumes of shop_db\nUpdating service shop_app/m)
   await primary.cutPower()
   t.is(await schemaOn(site, standby), 'v2')
 })
