@@ -4,6 +4,7 @@
  * hands the stack to the leader, or runs the steps itself if the swarm cannot record deployments.
  */
 import type { DeploymentSettings, StackHistoryJson } from '../api/stacks/deployment-json.ts'
+import { isSwarmError } from '../base/errors.ts'
 import { indentedMessage } from '../base/printable.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { nameList } from '../base/wording.ts'
@@ -22,7 +23,10 @@ import { stackFilters } from './objects.ts'
 import { StackPlan } from './plan.ts'
 import { DeploymentStop, explainedStop } from './result.ts'
 import { RecordedDeployment, fetchHistory } from './recorded-deployment.ts'
-import { assertSupportsCompose, validatePlan } from './validation.ts'
+import { assertSupportsCompose, validatePlan, type ServiceRequest } from './validation.ts'
+
+/** Maximum number of plans to validate while another deployment keeps changing the stack. */
+const PLAN_ATTEMPTS_MAX = 10
 
 export interface DeployOptions extends StackOptions {
   /**
@@ -143,15 +147,25 @@ export class Deployment {
     { isBuilt }: { readonly isBuilt: boolean },
   ): Promise<Planned> {
     const { builds, sign, needsImages } = this.#options
-    const planned = await this.plan(mounts)
-    await validatePlan(this.#context.client, planned.plan, ({ service }) => {
+    const requestOf: ServiceRequest = ({ service }) => {
       const isToBuild = builds?.includes(service.Spec.TaskTemplate.ContainerSpec.Image) === true
       return {
         NeedsImage: needsImages === true && !isBuilt && !isToBuild,
         awaitsBuild: !isBuilt && (sign !== undefined || isToBuild),
       }
-    })
-    return planned
+    }
+    for (let attempt = 1, planned = await this.plan(mounts); ; attempt++) {
+      try {
+        await validatePlan(this.#context.client, planned.plan, requestOf)
+        return planned
+      } catch (error) {
+        if (!isSwarmError(error, 'INVALID_ARGUMENT') || attempt === PLAN_ATTEMPTS_MAX) throw error
+        // Another deployment may have created or rotated an object since the plan was made.
+        const outdated = targetsOf(planned.plan)
+        planned = await this.plan(mounts)
+        if (targetsOf(planned.plan) === outdated) throw error
+      }
+    }
   }
 
   async #runSteps(plan: StackPlan, upload: Upload): Promise<string[]> {
@@ -214,4 +228,9 @@ export class Deployment {
       ...withoutUndefined({ imageDigest: builds?.digestOf(image) }),
     }
   }
+}
+
+/** Summarises the existing objects that a plan changes, and the ones that it creates. */
+function targetsOf({ steps }: StackPlan): string {
+  return steps.map((step) => ('current' in step ? step.current?.ID : step.spec.Name)).join()
 }
