@@ -56,7 +56,7 @@ function deploy(site: Site, schema: string): Promise<string> {
     db: {
       ...common,
       command: ['sh', '-c', SERVER],
-      environment: ['NODE={{.Node.Hostname}}', 'SERVICE={{.Service.Name}}'],
+      environment: ['NODE={{.Node.Hostname}}', 'SERVICE={{.Service.Name}}', 'TASK={{.Task.ID}}'],
       ports: [`${PORT}:80`],
       volumes: ['data:/data'],
       deploy: { labels: { 'skein.standby': '5s', 'skein.standby.copy-interval': '24h' } },
