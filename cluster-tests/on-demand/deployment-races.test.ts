@@ -53,8 +53,8 @@ buildTest('two deployments that build the same image name each run their own bui
     )
     // A client may notice that the other has taken the name, and must then change nothing.
     const deployed = versions.filter((_, index) => results[index]?.code === 0)
-    t.log(`deployed ${deployed.join(' and ')}`, ...results.map(({ stderr }) => stderr))
-    t.not(deployed.length, 0)
+    t.log(`deployed ${deployed.join(' and ')}`)
+    t.not(deployed.length, 0, results[0]?.stderr)
     t.deepEqual(shop.log(), serialLog(shop, deployed))
   }
 })
