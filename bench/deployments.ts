@@ -66,6 +66,17 @@ async function deployMs(
   return performance.now() - startMs
 }
 
+async function runRound(round: number): Promise<void> {
+  for (const [what, versionsOf] of Object.entries(CASES)) {
+    for (const side of round % 2 === 1 ? sides : sides.toReversed()) {
+      const ms = await deployMs(side, versionsOf(round))
+      if (round === 0) continue
+      record({ program: side.program, what, ms })
+      side.times.set(what, [...(side.times.get(what) ?? []), ms])
+    }
+  }
+}
+
 try {
   writeFileSync(file, PROJECT)
   await makeDemoImage({ output: image, tag: 'hello:1' })
@@ -77,14 +88,7 @@ try {
   // Round 0 creates the stack, and is not counted.
   for (let round = 0; round <= Number(values.rounds); round += 1) {
     progress(`round ${round}`)
-    for (const [what, versionsOf] of Object.entries(CASES)) {
-      for (const side of round % 2 === 1 ? sides : sides.toReversed()) {
-        const ms = await deployMs(side, versionsOf(round))
-        if (round === 0) continue
-        record({ program: side.program, what, ms })
-        side.times.set(what, [...(side.times.get(what) ?? []), ms])
-      }
-    }
+    await runRound(round)
   }
   const rows = Object.keys(CASES).map((what) => {
     const summaries = sides.map(({ times }) => summarise(times.get(what) ?? []))

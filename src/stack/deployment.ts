@@ -169,13 +169,9 @@ export class Deployment {
   }
 
   async #runSteps(plan: StackPlan, upload: Upload): Promise<string[]> {
-    const { settings, isDryRun } = this.#options
     const context = { ...this.#context, awaitsPromotion: false, onWait: upload }
     try {
-      return await new Executor(context, plan, {
-        ...settings,
-        ...(isDryRun && { Waits: 'none' }),
-      }).run()
+      return await new Executor(context, plan, this.#options.settings).run()
     } catch (error) {
       throw error instanceof DeploymentStop ? await explainedStop(this.#api, error.result) : error
     }

@@ -22,14 +22,15 @@ import { addedLabels, skeinLabels } from './added-labels.ts'
 import { earlyJobWarning } from './early-jobs.ts'
 import { copyVolumes } from './gate-copies.ts'
 import { isGated } from './gate-order.ts'
+import { jobsThatNeed } from './migrations.ts'
 import { nextSpec } from './next-spec.ts'
 import type { StackPlan } from './plan.ts'
 import { conflictsWith, portName, portsOf, withoutPorts } from './port-conflicts.ts'
-import { fetchProgress, type ServiceProgress } from './progress/progress-state.ts'
+import { fetchProgress } from './progress/progress-state.ts'
 import { RecordingClient } from './recording-client.ts'
 import { isOutage } from './request-errors.ts'
 import { DeploymentStop, resultOf } from './result.ts'
-import { StepWaits, runningTaskIds, type WaitContext } from './step-waits.ts'
+import { StepWaits, type WaitContext } from './step-waits.ts'
 import type { ServiceStep, Step } from './steps.ts'
 import { retryIfStopped } from './stopped-services.ts'
 import { rejectionError } from './validation.ts'
@@ -54,7 +55,7 @@ export interface Journal {
 
 export interface ExecutorContext extends WaitContext {
   readonly journal?: Journal
-  /** Whether an earlier deployment has stopped halfway, perhaps before it had copied volumes. */
+  /** Whether an earlier deployment or leader may have run a job without copying the volumes. */
   readonly followsIncomplete?: boolean
 }
 
@@ -131,6 +132,8 @@ export class Executor {
 
   async #attempt(step: Step): Promise<void> {
     if (step.type === 'service') await this.#waitForPorts(step)
+    if (step.type === 'prune' && isJob(step.current) && !this.#isDryRun)
+      await this.#waits.forMigration(step.current)
     // With Swarm's rules, Ctrl-C only ends the waits, and no gate opens afterwards.
     const { desired } = this.#plan
     const isStrict = desired.Compose || isGated(step) || this.#context.journal?.isCancelled === true
@@ -201,8 +204,8 @@ export class Executor {
   /** Waits until a service may be changed. */
   async #prepare(step: ServiceStep): Promise<void> {
     const { Waits: waits } = this.#settings
-    if (waits === 'none' || this.#settled.has(`before ${step.name}`)) return
-    for (const { name, condition } of step.dependencies) {
+    if (this.#isDryRun || this.#settled.has(`before ${step.name}`)) return
+    for (const { name, condition } of waits === 'none' ? [] : step.dependencies) {
       const { id, mark, wasChanged } = this.#deployedAs(this.#stepOf(name).spec.Name)
       const isDeployed = ({ Spec }: ServiceJson): boolean => this.#markOf(Spec) === mark
       const gate = { id, condition, dependent: step.spec.Name, isDeployed }
@@ -223,43 +226,22 @@ export class Executor {
     this.#settled.add(key)
   }
 
-  /** Lets running jobs finish, if the deployment is about to replace them or a service they use. */
+  /** Lets running jobs finish, if the step would replace them or a service that they use. */
   async #spareMigrations(step: ServiceStep): Promise<void> {
-    if (step.current === undefined) return
-    for (const { name, current: job } of this.#withDependents(step)) {
-      if (job === undefined || !this.#isMigration(name, job)) continue
-      const taskIds = runningTaskIds(await this.#progressOf(job))
-      if (taskIds.length === 0) continue
-      this.#running.add(job.Spec.Name)
-      const { service, done } = await this.#progressOf(step.current)
-      // The job may be waiting for the very service that this deployment repairs.
-      if (job !== step.current && done === 0) return
-      const rehearsal = new RecordingClient(this.#context.client)
-      const change = (before: ServiceSpec): ServiceSpec =>
-        nextSpec(this.#plan, step.service, before)
-      await update(new SwarmApi(rehearsal), service, change, this.#requestOf(step))
-      if ((await rehearsal.predict()).Changed) await this.#waits.forMigration(job, taskIds)
+    const { current, service: desired } = step
+    if (current === undefined) return
+    for (const job of jobsThatNeed(step, this.#services)) {
+      await this.#waits.forMigration(job, async () => {
+        this.#running.add(job.Spec.Name)
+        const { service, done } = at((await fetchProgress(this.#api, [current.ID])).services, 0)
+        // The job may be waiting for the very service that this deployment repairs.
+        if (job !== current && done === 0) return false
+        const rehearsal = new RecordingClient(this.#context.client)
+        const change = (before: ServiceSpec): ServiceSpec => nextSpec(this.#plan, desired, before)
+        await update(new SwarmApi(rehearsal), service, change, this.#requestOf(step))
+        return (await rehearsal.predict()).Changed
+      })
     }
-  }
-
-  /** Returns a step and those that depend on it, directly or through each other. */
-  #withDependents(step: ServiceStep): ServiceStep[] {
-    const steps = [step]
-    // Each service comes after its dependencies.
-    for (const each of this.#services)
-      if (each.dependencies.some(({ name }) => steps.includes(this.#stepOf(name)))) steps.push(each)
-    return steps
-  }
-
-  #isMigration(key: string, service: ServiceJson): boolean {
-    const isAwaited = this.#services
-      .flatMap(({ dependencies }) => dependencies)
-      .some(({ name, condition }) => name === key && condition.endsWith('successfully'))
-    return !hasSchedule(service.Spec.Labels) && (isAwaited || isJob(service))
-  }
-
-  async #progressOf({ ID: id }: ServiceJson): Promise<ServiceProgress> {
-    return at((await fetchProgress(this.#api, [id])).services, 0)
   }
 
   /**
@@ -287,20 +269,11 @@ export class Executor {
     await this.#waits.forUploads(await this.#api.service(this.#deployedAs(name).id), volumes)
   }
 
-  /** A service gets the same image as a dependency with the same tag, even if the tag has moved. */
-  #requestOf({
-    service,
-    dependencies,
-    current,
-  }: ServiceStep): Pick<CallOptions, 'headers' | 'query'> {
+  #requestOf({ service, current }: ServiceStep): Pick<CallOptions, 'headers' | 'query'> {
     const { Name: name, Query: query, RegistryAuth: credentials } = service
-    const source = dependencies
-      .map((dependency) => this.#stepOf(dependency.name).service)
-      .find((other) => imageOf(other) === imageOf(service) && !other.KeepsImage)
     const salt = this.#context.journal?.salt
     return {
       query: {
-        imageDigest: (source && this.#deployedAs(source.Name).digest) || undefined,
         ...query,
         ...(current && { skipUnchangedJob: '1' }),
         ...(current && this.#plan.desired.Compose && { skipUnchanged: '1' }),
@@ -352,8 +325,7 @@ export class Executor {
     outcome: Pick<DeployedService, 'id' | 'wasChanged'>,
   ): Promise<void> {
     const spec = this.#isDryRun ? file : (await this.#api.service(outcome.id)).Spec
-    const [, digest = ''] = spec.TaskTemplate.ContainerSpec.Image.split('@')
-    const deployed = { ...outcome, digest, mark: this.#markOf(spec) }
+    const deployed = { ...outcome, mark: this.#markOf(spec) }
     this.#deployed.set(name, deployed)
     await this.#context.journal?.onDeployed(name, deployed, this.#ownLabels(name, spec))
   }
@@ -373,10 +345,6 @@ export class Executor {
     const hmac = createHmac('sha256', this.#context.journal?.salt ?? '')
     return hmac.update(version).digest('base64url').slice(0, 16)
   }
-}
-
-function imageOf({ Spec }: DesiredService): string {
-  return Spec.TaskTemplate.ContainerSpec.Image
 }
 
 async function update(

@@ -34,7 +34,7 @@ function hasCopies({ Spec: spec }: ServiceJson): boolean {
 async function refreshCopies(context: DeployContext, { ID, Spec }: ServiceJson): Promise<void> {
   const signal = context.interruption()
   const warn = (text: string): void =>
-    context.warn(`${text}. Until the next copy, a failover would lose the job's changes.`)
+    context.warn(`Warning: ${text}. Until the next copy, a failover would lose the job's changes.`)
   try {
     const { Failures } = await context.client.request('POST /skein/services/{id}/refresh-copies', {
       parameters: { id: ID },

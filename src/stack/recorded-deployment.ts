@@ -2,7 +2,7 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DeploymentJson, DeploymentRequestJson } from '../api/stacks/deployment-json.ts'
-import type { StackHistoryJson } from '../api/stacks/deployment-json.ts'
+import type { QueueHeadJson, StackHistoryJson } from '../api/stacks/deployment-json.ts'
 import { CommandError } from '../base/command-error.ts'
 import { isSwarmError } from '../base/errors.ts'
 import { identifierFrom } from '../base/identifiers.ts'
@@ -36,6 +36,28 @@ export function hasEnded({ State }: DeploymentJson): boolean {
   return State !== 'queued' && State !== 'running'
 }
 
+/**
+ * Waits for the stack's deployments, except for one that the next would supersede. Resolves to
+ * whether there were any.
+ */
+export async function awaitTurn(context: DeployContext, name: string): Promise<boolean> {
+  const signal = context.interruption()
+  for (let announced = ''; ;) {
+    const { Deployments: deployments } = await fetchHistory(context.client, name)
+    const first = deployments.findLast((each) => !hasEnded(each) && each.Wait?.Yields !== true)
+    if (first === undefined) return announced !== ''
+    if (signal.aborted) throw new CommandError('Interrupted. Nothing was deployed.')
+    if (first.ID !== announced) context.print(queueText(first))
+    announced = first.ID
+    await new RecordedDeployment({ ...context, print() {}, warn() {} }, first).refresh(signal)
+  }
+}
+
+function queueText({ Number: number, Stack: stack, User: user }: QueueHeadJson): string {
+  const subject = `deployment ${number} of ${stack}${user && `, submitted by ${user}`}`
+  return printableLine(`Waiting for ${subject}. To stop that one: skein stack cancel ${stack}`)
+}
+
 interface Submit {
   readonly name: string
   readonly id?: string | undefined
@@ -52,7 +74,7 @@ export class RecordedDeployment {
   readonly #submitted: Submit | undefined
   #json: DeploymentJson
   #nextLine = 0
-  #behind: string | undefined
+  #behind: number | undefined
   #hasCancelled = false
 
   constructor(context: DeployContext, json: DeploymentJson, submitted?: Submit) {
@@ -98,12 +120,10 @@ export class RecordedDeployment {
   }
 
   #print(): void {
-    const { Lines: lines, FirstLine: first, Behind: behind, Stack: stack } = this.#json
-    if (behind !== undefined && behind !== this.#behind)
-      this.#context.print(
-        `Waiting for ${printableLine(behind)}. To stop that one: skein stack cancel ${stack}`,
-      )
-    this.#behind = behind
+    const { Lines: lines, FirstLine: first, Behind: behind } = this.#json
+    if (behind !== undefined && behind.Number !== this.#behind)
+      this.#context.print(queueText(behind))
+    this.#behind = behind?.Number
     for (const line of lines.slice(Math.max(0, this.#nextLine - first))) {
       if ('status' in line) this.#context.print(line.status)
       else this.#context.warn(line.warning)
@@ -154,6 +174,8 @@ export class RecordedDeployment {
     try {
       await this.#submitted?.upload?.(wait)
     } catch (error) {
+      // Ctrl-C is handled like that during any other wait.
+      if (this.#signal.aborted) return
       await this.cancel()
       throw error
     }
@@ -172,9 +194,10 @@ export class RecordedDeployment {
   /** The result, once the deployment has ended. */
   get result(): DeploymentResult | undefined {
     const { Result: result, State: state, CancelledBy: user, Number: number } = this.#json
-    if (result === undefined || this.#hasCancelled || user === undefined) return result
+    const wasStopped = state === 'superseded' || (state === 'cancelled' && !this.#hasCancelled)
+    if (result === undefined || !wasStopped) return result
     const cause =
-      state === 'superseded' ? 'superseded by a newer one' : `cancelled${user && ` by ${user}`}`
+      state === 'superseded' ? 'superseded by a newer one' : `cancelled${user ? ` by ${user}` : ''}`
     const heading = `Deployment ${number} of ${this.#json.Stack} was ${cause}.`
     return { ...result, Reasons: [heading, ...result.Reasons] }
   }

@@ -7,13 +7,14 @@ import type { ServiceJson } from '../api/services/service-json.ts'
 import type { DeploymentSettings } from '../api/stacks/deployment-json.ts'
 import { at } from '../base/assert.ts'
 import { nameList } from '../base/wording.ts'
+import { SwarmApi } from '../client/swarm-api.ts'
 import type { Dependency } from '../compose/start-order.ts'
 import { uploadRequest } from '../store/specs/compose-mounts.ts'
 import type { DeploymentResult, DeploymentWait } from '../store/tables/deployments.ts'
 import type { UploadRequest } from '../store/tables/deployments.ts'
 import type { DeployContext } from './deploy-context.ts'
 import { needsPromotion, promotionLines } from './progress/canary-progress.ts'
-import { progressLine, type ServiceProgress } from './progress/progress-state.ts'
+import { fetchProgress, progressLine, type ServiceProgress } from './progress/progress-state.ts'
 import { watchServices, type Observation } from './progress/service-watch.ts'
 import { DeploymentStop, culpritOf, resultOf } from './result.ts'
 import { needsForcedRetry } from './stopped-services.ts'
@@ -100,12 +101,28 @@ export class StepWaits {
         this.#context.warn(`${reason}, so ${dependent} is deployed without waiting for it`)
         return false
       }
+      if (last !== undefined) this.#warnAboutStoppedRun(progress, gate)
       if (state === 'ready') return last !== undefined
       if (last === undefined) this.#announce(name, dependent)
       last = progress
       await this.#context.onWait(waitOf(poll, 'dependency'))
     }
     throw this.#stop(interruption(last), [`The deployment stopped before ${dependent}.`])
+  }
+
+  /** A migration that was stopped halfway may need attention, even if its next run succeeds. */
+  #warnAboutStoppedRun(now: ServiceProgress, { condition }: Gate): void {
+    const { JobStatus: job } = now.service
+    const wasStopped = now.tasks.some(
+      ({ Status, DesiredState, JobIteration }) =>
+        JobIteration?.Index === job?.JobIteration.Index &&
+        DesiredState === 'shutdown' &&
+        Status.ContainerStatus !== undefined &&
+        !['complete', 'failed'].includes(Status.State),
+    )
+    if (condition !== 'service_completed_successfully' || !job || !wasStopped) return
+    const { Name: name } = now.service.Spec
+    this.#context.warn(`Warning: ${name} starts again, because its node was drained or lost.`)
   }
 
   /** Returns the reason why a gate will not open, if there is one. */
@@ -137,9 +154,21 @@ export class StepWaits {
     return resultOf('unpromoted', ...promotionLines(service))
   }
 
-  /** Waits until a job's running tasks have ended. @throws DeploymentStop */
-  async forMigration(service: ServiceJson, taskIds: readonly string[]): Promise<void> {
+  /**
+   * Lets the running tasks of a job end, if the next step would stop them.
+   * @throws DeploymentStop
+   */
+  async forMigration(
+    job: ServiceJson,
+    wouldStop = (): Promise<boolean> => Promise.resolve(true),
+  ): Promise<void> {
+    if (job.SkeinSchedule !== undefined) return
+    const { services } = await fetchProgress(new SwarmApi(this.#context.client), [job.ID])
+    const [{ service }, taskIds] = [at(services, 0), runningTaskIds(at(services, 0))]
+    if (taskIds.length === 0 || !(await wouldStop())) return
     const { Name: name } = service.Spec
+    if (this.#settings.Waits === 'none')
+      return this.#context.warn(`Warning: --detach may stop ${name}, which has not finished.`)
     this.#context.print(`Waiting for ${name} to finish: deploying now could stop it halfway`)
     let last: ServiceProgress | undefined
     for await (const poll of this.#watch(service.ID, 'service_completed_successfully')) {
@@ -209,7 +238,7 @@ export class StepWaits {
   }
 }
 
-export function runningTaskIds({ slots }: ServiceProgress): string[] {
+function runningTaskIds({ slots }: ServiceProgress): string[] {
   return slots.flatMap(({ ID, Status }) =>
     ['starting', 'running'].includes(Status.State) ? ID : [],
   )

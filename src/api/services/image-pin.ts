@@ -52,15 +52,10 @@ export async function pinImage(
     return { spec, warnings: isSameDigest ? originWarnings(components, name, found) : [] }
   }
   if (image === '' || image.includes('@') || IMAGE_ID.test(image)) return { spec, warnings: [] }
-  // A Skein extension for deployments. Unlike a pinned image, this one gets its platforms.
   const wanted = request.query.get('imageDigest')
-  const reference = wanted === null ? image : `${image}@${wanted}`
-  const resolved = await tryResolveImage(components, reference, options)
+  if (wanted !== null) return await pinToDigest(components, spec, { digest: wanted, options })
+  const resolved = await tryResolveImage(components, image, options)
   if (resolved === undefined || isSwarmError(resolved)) {
-    if (wanted !== null) {
-      const TaskTemplate = pinTemplate(template, { digest: wanted, platforms: [] })
-      return { spec: { ...spec, TaskTemplate }, warnings: [] }
-    }
     return { spec, warnings: [unknownImageWarning(components, image, { lookup, error: resolved })] }
   }
   const pinned = { ...spec, TaskTemplate: pinTemplate(template, resolved) }
@@ -68,6 +63,20 @@ export async function pinImage(
     spec: withSupportedPlatforms(components, pinned),
     warnings: originWarnings(components, image, resolved),
   }
+}
+
+/** A Skein extension for deployments. Unlike a pinned image, this one gets its platforms. */
+async function pinToDigest(
+  components: ApiComponents,
+  spec: ServiceSpec,
+  { digest, options }: { readonly digest: string; readonly options: ResolveOptions },
+): Promise<PinnedSpec> {
+  const { TaskTemplate: template } = spec
+  const reference = `${template.ContainerSpec.Image}@${digest}`
+  const found = await tryResolveImage(components, reference, options)
+  const platforms = found === undefined || isSwarmError(found) ? [] : found.platforms
+  const pinned = { ...spec, TaskTemplate: pinTemplate(template, { digest, platforms }) }
+  return { spec: withSupportedPlatforms(components, pinned), warnings: [] }
 }
 
 export function lookupOptions(template: TaskSpec, signal: AbortSignal): ResolveOptions {

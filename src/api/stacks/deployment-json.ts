@@ -86,6 +86,8 @@ export interface DeploymentRequestJson extends DeploymentSettings {
   readonly Undoes?: string
 }
 
+export type QueueHeadJson = Pick<DeploymentJson, 'Stack' | 'Number' | 'User'>
+
 export interface DeploymentJson extends DeploymentProgress {
   readonly ID: string
   /** Grows with every change. */
@@ -99,8 +101,8 @@ export interface DeploymentJson extends DeploymentProgress {
   readonly CreatedAt: string
   readonly UpdatedAt: string
   readonly CancelledBy?: string | undefined
-  /** While it is queued, describes the deployment that has to end first. */
-  readonly Behind?: string | undefined
+  /** While it is queued, the deployment that has to end first. */
+  readonly Behind?: QueueHeadJson | undefined
 }
 
 export interface StackHistoryJson {

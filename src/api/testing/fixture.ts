@@ -387,6 +387,6 @@ function startDeployments(
   const { store, proposer } = components.context() ?? swarm
   const loops = testLoops({ store, clock: components.clock, raft })
   const listening = Promise.resolve(components.connect)
-  addDeploymentLoop({ ...components, store, proposer, loops, listening })
+  addDeploymentLoop({ ...components, nodeId: 'n0', store, proposer, loops, listening })
   return loops
 }

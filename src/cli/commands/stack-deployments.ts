@@ -71,8 +71,9 @@ export const history: Command = {
 }
 
 function messageOf(deployment: DeploymentJson): string {
-  const { State, Wait, Result, CancelledBy, Undoes, Remaining, ServiceIDs } = deployment
+  const { State, Wait, Result, CancelledBy, Undoes, Remaining, ServiceIDs, Behind } = deployment
   if (State === 'running') return waitText(Wait)
+  if (Behind !== undefined) return `waiting for deployment ${Behind.Number}`
   if (State === 'failed') return Result?.Reasons[0] ?? ''
   if (State !== 'cancelled' && State !== 'superseded')
     return Undoes === undefined ? '' : `undid ${Undoes.join(', ')}`
@@ -122,9 +123,8 @@ export const cancel: Command = {
   async run(command, args) {
     const context = withReporting(command)
     const [stack, number] = args.positionals
-    const json = (await deploymentsOf(context, args)).findLast(
-      (each) => !hasEnded(each) && (number === undefined || String(each.Number) === number),
-    )
+    const unfinished = (await deploymentsOf(context, args)).filter((each) => !hasEnded(each))
+    const json = unfinished.findLast((each) => [undefined, String(each.Number)].includes(number))
     if (json === undefined) {
       const subject = `unfinished deployment${number === undefined ? '' : ` ${number}`}`
       throw new CommandError(`Stack ${stack} has no ${subject}. See: skein stack history ${stack}`)
@@ -137,6 +137,8 @@ export const cancel: Command = {
       throw new CommandError(`${subject} is cancelled, but has yet to stop.`)
     context.print(`${subject}: ${state}`)
     for (const line of [...result.Reasons, ...result.Advice]) context.print(printableLine(line))
+    const others = unfinished.filter((each) => each !== json).map((each) => each.Number)
+    if (others.length > 0) context.warn(`These deployments continue: ${others.join(', ')}`)
     return 0
   },
 }

@@ -11,7 +11,7 @@ export function cancellation(
   if (!isActive(record.state)) return []
   if (record.state === 'running')
     return [putAction('deployments', { ...record, cancel }, deployment)]
-  const Reasons = ['It had not started, so nothing was changed.']
+  const Reasons = [`Deployment ${record.number} had not started, so it has changed nothing.`]
   const Result = { Kind: 'interrupted', Reasons, Culprits: [], Advice: [] } as const
   const ended = { cancel, state: 'cancelled', progress: { ...record.progress, Result } } as const
   return [putAction('deployments', { ...record, ...ended }, deployment)]

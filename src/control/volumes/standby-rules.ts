@@ -61,8 +61,10 @@ function ownConflict(spec: ServiceSpec): string | undefined {
         : 'a standby has to run while its node is cut off'
     return `with ${PARTITION_LABEL}=${contract}, because ${reason}; remove one of the labels`
   }
-  if (dataPolicy(spec).onLoss === 'wait')
-    return `with ${PIN_SETTING}, because a pinned task never changes nodes; remove one of the labels`
+  if (dataPolicy(spec).onLoss === 'wait') {
+    const advice = `remove one of the labels, for example with --label-rm ${VOLUMES_LABEL}`
+    return `with ${PIN_SETTING}, because a pinned task never changes nodes; ${advice}`
+  }
   const bind = spec.TaskTemplate.ContainerSpec.Mounts?.find(writesToHost)
   if (bind !== undefined) {
     return (

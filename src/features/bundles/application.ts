@@ -3,6 +3,7 @@ import { invalidArgument } from '../../base/errors.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import type { DeployContext } from '../../stack/deploy-context.ts'
 import { Deployment, type Submission } from '../../stack/deployment.ts'
+import { awaitTurn } from '../../stack/recorded-deployment.ts'
 import type { ProgressOptions } from './file/content.ts'
 import { importImages } from './file/import-images.ts'
 import { bundleName } from './manifest.ts'
@@ -41,7 +42,9 @@ export async function deployBundle(
   plan: BundlePlan,
   id?: string,
 ): Promise<Submission> {
-  const Incomplete = needsDeployment(plan)
+  // The deployment that is running needs its own bundle on record, and may change the stack.
+  const hasWaited = await awaitTurn(context, plan.options.name)
+  const Incomplete = hasWaited || needsDeployment(plan)
   await context.client.request('POST /skein/bundles', { body: { ...plan.offer, Incomplete } })
   if (!Incomplete) return { serviceIds: plan.serviceIds }
   // The leader's messages are stored, so they must already have the names of the files.

@@ -26,9 +26,9 @@ export async function converge(
     if (result !== undefined && state !== 'unpromoted') return result
     if (Detached === true && run.hasSuccessor) return undefined
     // A job may run for any length of time, but must not lock the stack for that long.
-    const hasOnlyJobs = services.every(({ service, isConverged }) => isConverged || isJob(service))
+    const hasJobs = services.some(({ service, isConverged }) => !isConverged && isJob(service))
     const isOverdue = components.clock.monotonicMs() >= deadlineMs && state === 'waiting'
-    if (hasOnlyJobs && isOverdue && run.hasSuccessor) run.supersede()
+    if (hasJobs && isOverdue && run.hasSuccessor) run.supersede()
     await context.onWait({ ...convergenceWait(observation), ...(Detached && { Yields: true }) })
   }
   return resultOf('interrupted', 'Every change had been made. The services continue to update.')

@@ -66,7 +66,7 @@ async function runSteps(run: Run, request: StoredRequest, stack: DesiredStack): 
     errorAt: (path, message) => invalidArgument(locationOf(stack, path) + message),
   })
   const earlier = historyOf(store, name).findLast((each) => hasStarted(each) && each.id !== run.id)
-  const followsIncomplete = earlier !== undefined && !isSuccess(earlier.state)
+  const followsIncomplete = run.hasStarted || (earlier !== undefined && !isSuccess(earlier.state))
   const journal = journalOf(run, request)
   const executor = new Executor({ ...run.context, journal, followsIncomplete }, plan, request)
   // The client has validated the stack, but another deployment may have changed it since.

@@ -1,121 +1,11 @@
-/** Tests deployments with the real API, leader loops and control plane, and simulated nodes. */
+/** Tests how the leader queues, continues and ends deployments. */
 import { randomBytes } from 'node:crypto'
-import { writeFileSync } from 'node:fs'
-import { join } from 'node:path'
-import test, { type ExecutionContext } from 'ava'
+import test from 'ava'
 import { send } from '../../api/testing/client.ts'
+import { SwarmError } from '../../base/errors.ts'
 import { until } from '../../base/testing/until.ts'
-import { run } from '../../cli/run.ts'
-import { manager } from '../../cli/testing/skein.ts'
-import { DecryptedStore } from '../../cluster/keys/decrypted-store.ts'
-import { contentOf } from '../../control/commands/secret-commands.ts'
-import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
-import { fileReferences } from '../../store/specs/file-references.ts'
-import { CONTENT } from '../../store/tables/secrets.ts'
 import { historyOf } from './history.ts'
-import { deploymentProblems } from './problems.ts'
-
-/** Stores sealed content in clear text, because the simulated swarm has no keys. */
-function withoutEncryption(swarm: FakeSwarm) {
-  const store = new DecryptedStore(swarm.store, {
-    decryptSecret: (object) => ({ ...object, [CONTENT]: object.box }),
-    decryptService: (service) => service,
-    decryptTask: (task) => task,
-  } as never)
-  const seal = (action) =>
-    action.object?.[CONTENT] === undefined
-      ? action
-      : { ...action, object: { ...action.object, keyId: 'k', box: action.object[CONTENT] } }
-  const propose = (actions, options) => swarm.propose(actions.map(seal), options)
-  return { store, proposer: { propose } }
-}
-
-async function setUp(t: ExecutionContext) {
-  const swarm = new FakeSwarm()
-  await swarm.start(2)
-  swarm.write([
-    { type: 'create', table: 'managerKeys', object: { id: 'n0', box: new Uint8Array() } },
-  ])
-  const { store, proposer } = withoutEncryption(swarm)
-  const leaderFailures = { fetch: () => Promise.resolve([]) }
-  const fixture = await manager({
-    context: () => ({ nodeId: 'n0', store, proposer, leaderFailures }),
-    callers: { identify: () => ({ user: 'ann', access: 'change' }) },
-  })
-  t.teardown(() => Promise.all([fixture.close(), swarm.depose()]))
-  const waitFor = (condition: () => unknown) =>
-    until(async () => {
-      const isMet = Boolean(condition())
-      await swarm.settle(200, 20)
-      return isMet
-    })
-  const start = (line: string) => {
-    const client = { ctrlC: new AbortController(), output: '', code: -1 }
-    const write = (text: string) => void (client.output += text)
-    const exit = run(line.split(' '), {
-      console: { isTerminal: false, columns: 80, write, writeError: write },
-      environment: { SKEIN_HOST: `unix://${fixture.socketPath}` },
-      now: Date.now,
-      interruption: () => client.ctrlC.signal,
-    }).then((code) => (client.code = code))
-    const end = async (expected = 0) => {
-      await Promise.all([exit, waitFor(() => client.code !== -1)])
-      t.is(client.code, expected, `${line}: ${client.output}`)
-      return client.output
-    }
-    return Object.assign(client, { end })
-  }
-  let files = 0
-  const deploy = (project: object, command = 'deploy') => {
-    const file = join(fixture.components.dataDirectory, `${files++}.yml`)
-    writeFileSync(file, JSON.stringify(project))
-    return start(`${command} --resolve-image=never -c ${file} s`)
-  }
-  const service = (name: string) => store.find('services', 'name', `s_${name}`)[0]
-  const container = (name: string) => service(name)?.spec.TaskTemplate.ContainerSpec
-  return {
-    ...{ swarm, store, fixture, waitFor, start, deploy, service },
-    skein: (line: string, expected = 0) => start(line).end(expected),
-    image: (name: string) => container(name)?.Image,
-    states: () => historyOf(store, 's').map(({ state }) => state),
-    problems: () => deploymentProblems(store).filter(({ Intended }) => !Intended),
-    finish: (version: number) => swarm.behaviours.set(`migrate:${version}`, 'complete'),
-    runs: () => store.list('tasks').filter(({ serviceName }) => serviceName === 's_migrate').length,
-    isMigrating: () =>
-      swarm.tasks(service('migrate')?.id ?? '').some(({ status }) => status.state === 'running'),
-    files: () =>
-      fileReferences(container('app') as never).map(({ kind, id }) =>
-        Buffer.from(contentOf(store.get(`${kind}s`, id) as never) as never).toString(),
-      ),
-  }
-}
-
-const QUICK = { update_config: { monitor: '1ms' }, rollback_config: { monitor: '1ms' } }
-const AFTER_MIGRATION = { migrate: { condition: 'service_completed_successfully' } }
-
-/** The migration runs until the test finishes it. */
-function shop(version: number, services = {}, labels = {}) {
-  const app = { image: `app:${version}`, depends_on: AFTER_MIGRATION, deploy: { ...QUICK, labels } }
-  return {
-    services: {
-      migrate: {
-        image: `migrate:${version}`,
-        deploy: { mode: 'replicated-job', restart_policy: { condition: 'none' } },
-      },
-      app: { ...app, secrets: ['key'], configs: ['settings'] },
-      ...services,
-    },
-    secrets: { key: { content: `key ${version}` } },
-    configs: { settings: { content: `settings ${version}` } },
-  }
-}
-
-async function withVersionOne(t: ExecutionContext, services = {}) {
-  const world = await setUp(t)
-  world.finish(1)
-  t.regex(await world.deploy(shop(1, services)).end(), /Stack s converged/)
-  return world
-}
+import { QUICK, setUp, shop, withVersionOne } from './testing/world.ts'
 
 test('the leader and its successor finish a detached deployment', async (t) => {
   const { deploy, fixture, image, finish, skein, problems, runs, files } = await withVersionOne(t)
@@ -229,41 +119,6 @@ test('a deployment continues after a promotion, unless a newer one supersedes it
   t.deepEqual([image('app'), ...states()], ['app:3', 'succeeded', 'superseded', 'succeeded'])
 })
 
-test('a rollback restores services and files, and runs no completed job', async (t) => {
-  const old = { image: 'old:1', deploy: QUICK }
-  const { deploy, skein, image, finish, runs, files, service } = await withVersionOne(t, { old })
-  finish(2)
-  await deploy(shop(2, { added: old }), 'deploy --prune').end()
-  // A deployment that changes nothing is not the one to undo.
-  await deploy(shop(2, { added: old })).end()
-  await skein('service update -d --label-add skein.rebalance=on s_app')
-  t.regex(await skein('stack rollback s'), /Rolling back deployment 2[^]*does not undo migrations/)
-  t.deepEqual(['migrate', 'app', 'old', 'added'].map(image), [
-    'migrate:1',
-    'app:1',
-    'old:1',
-    undefined,
-  ])
-  t.deepEqual([runs(), files()], [2, ['key 1', 'settings 1']])
-  t.is(service('app')?.spec.Labels?.['skein.rebalance'], 'on')
-  t.regex(await skein('stack rollback s', 1), /has no earlier version/)
-  await deploy(shop(2)).end()
-  t.deepEqual([runs(), files()], [3, ['key 2', 'settings 2']])
-})
-
-test('a rollback after several failures returns to the last version that worked', async (t) => {
-  const { deploy, swarm, skein, image, files, problems, states } = await withVersionOne(t)
-  for (const version of [2, 3, 4]) {
-    swarm.behaviours.set(`migrate:${version}`, 'fail')
-    await deploy(shop(version)).end(1)
-  }
-  t.like(problems(), [{ Kind: 'deployment-incomplete', Subject: 's', State: 'failed' }])
-  t.regex(await skein('stack rollback s'), /Rolling back deployments 2, 3 and 4/)
-  t.deepEqual([image('migrate'), files(), problems()], ['migrate:1', ['key 1', 'settings 1'], []])
-  t.is(states().at(-1), 'succeeded')
-  t.notRegex(await deploy(shop(1)).end(), /Updating/)
-})
-
 test('the labels of an operator stay, and those of the file follow the file', async (t) => {
   const { deploy, skein, service } = await setUp(t)
   const project = (labels = {}) => ({
@@ -336,4 +191,81 @@ test('a malformed request is refused', async (t) => {
     t.is((await send(fixture.socketPath, { method: 'POST', path, body })).status, 400)
   }
   t.deepEqual(states(), [])
+})
+
+test('--prune waits for a running migration, and stack deploy --detach warns', async (t) => {
+  const { deploy, waitFor, skein, image, isMigrating } = await withVersionOne(t)
+  await deploy(shop(2), 'deploy -d').end()
+  await waitFor(isMigrating)
+  await skein('stack cancel s')
+  const pruned = { services: { app: { image: 'app:3' } } }
+  t.regex(await deploy(pruned, 'deploy --prune --timeout 200ms').end(1), /earlier run of s_migrate/)
+  t.is(image('migrate'), 'migrate:2')
+  await skein('service update -d --label-rm com.docker.compose.project s_app')
+  t.regex(await deploy(pruned, 'stack deploy --prune -d').end(), /--detach may stop s_migrate/)
+})
+
+test('a migration that a drain stops is reported', async (t) => {
+  const { deploy, waitFor, swarm, service, finish, isMigrating } = await withVersionOne(t)
+  const client = deploy(shop(2))
+  await waitFor(() => isMigrating() && client.output.includes('Waiting for service'))
+  const task = swarm
+    .tasks(service('migrate')?.id ?? '')
+    .find(({ status }) => status.state === 'running')
+  swarm.setAvailability(task?.nodeId ?? '', 'drain')
+  await waitFor(() => client.output.includes('s_migrate starts again'))
+  finish(2)
+  await client.end()
+})
+
+test('a deployment that is refused when its turn comes is a problem', async (t) => {
+  const { deploy, skein, finish, waitFor, states, problems } = await withVersionOne(t)
+  await skein('network create -d overlay ext')
+  await deploy(shop(2), 'deploy -d').end()
+  const services = { x: { image: 'x:1', networks: ['ext'] } }
+  await deploy({ ...shop(3, services), networks: { ext: { external: true } } }, 'deploy -d').end()
+  await skein('network rm ext')
+  finish(2)
+  await waitFor(() => states().at(-1) === 'failed')
+  t.regex(problems()[0]?.Reason ?? '', /deployment 3 by ann could not start: .*"ext" not found/)
+})
+
+test('a result that could not be stored at first does not change', async (t) => {
+  const { deploy, swarm, states } = await withVersionOne(t)
+  const propose = swarm.propose.bind(swarm)
+  swarm.propose = async (actions, options) => {
+    if (!actions.some(({ object }) => object?.state === 'failed'))
+      return await propose(actions, options)
+    swarm.propose = propose
+    swarm.behaviours.set('migrate:2', 'complete')
+    throw new SwarmError('UNAVAILABLE', 'no quorum')
+  }
+  t.regex(await deploy(shop(2), 'deploy --timeout 200ms').end(1), /Not deployed: s_app/)
+  t.deepEqual(states(), ['succeeded', 'failed'])
+})
+
+test('a job that runs on does not lock its stack beyond the timeout', async (t) => {
+  const { deploy, waitFor, states } = await setUp(t)
+  const project = (constraints: string[]) => ({
+    services: {
+      batch: { image: 'batch:1', deploy: { mode: 'replicated-job' } },
+      app: { image: 'app:1', deploy: { ...QUICK, placement: { constraints } } },
+    },
+  })
+  const first = deploy(project(['node.labels.a==b']), 'deploy --timeout 2s')
+  await waitFor(() => first.output.includes('overall'))
+  await deploy(project([]), 'deploy -d').end()
+  t.regex(await first.end(1), /Deployment 1 of s was superseded by a newer one/)
+  t.is(states()[0], 'superseded')
+})
+
+test('a tag that moves after the submission does not change the deployment', async (t) => {
+  const { deploy, fixture, finish, waitFor, image } = await withVersionOne(t)
+  const digest = `sha256:${'1'.repeat(64)}`
+  fixture.images.add('app:2', digest)
+  await deploy(shop(2), 'deploy -d --resolve-image=always').end()
+  fixture.images.add('app:2', `sha256:${'2'.repeat(64)}`)
+  finish(2)
+  await waitFor(() => image('app') !== 'app:1')
+  t.is(image('app'), `app:2@${digest}`)
 })

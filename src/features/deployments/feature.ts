@@ -11,6 +11,7 @@ import type { StoreView } from '../../store/view.ts'
 export interface LeaderComponents extends Pick<BaseComponents, 'clock' | 'log'> {
   /** The decrypted store. */
   readonly store: StoreView
+  readonly nodeId: string
   readonly proposer: Proposer
   readonly loops: Loops
   /** Resolves once the API is listening. */
@@ -31,8 +32,8 @@ export const deployments: Feature = {
   },
   open({ base, whileMember }) {
     const { promise: listening, resolve } = Promise.withResolvers<(caller: Caller) => Duplex>()
-    whileMember(({ context: { store }, proposer, loops }, running) =>
-      running.use(addDeploymentLoop({ ...base, store, proposer, loops, listening })),
+    whileMember(({ context: { store, nodeId }, proposer, loops }, running) =>
+      running.use(addDeploymentLoop({ ...base, store, nodeId, proposer, loops, listening })),
     )
     return { components: {}, onListening: resolve }
   },

@@ -38,25 +38,27 @@ export function lastStarted(store: StoreView, stack: string): Deployment | undef
   return historyOf(store, stack).findLast(hasStarted)
 }
 
-function hasPoint(store: StoreView, { id }: Deployment): boolean {
-  return store.get('deploymentData', id) !== undefined
+function withPoints(store: StoreView, stack: string): Deployment[] {
+  return historyOf(store, stack).filter(({ id }) => store.get('deploymentData', id) !== undefined)
+}
+
+/** Returns the last deployment, preceded by the failures that it has built on. */
+function lastSeries(deployments: readonly Deployment[]): Deployment[] {
+  return deployments.slice(
+    Math.max(
+      0,
+      deployments.findLastIndex(({ base }) => base !== 'broken'),
+    ),
+  )
 }
 
 /**
- * Returns the deployments that a rollback undoes, oldest first. These are the last one that changed
- * the stack and the unsuccessful ones just before it, which left no state worth returning to.
+ * Returns the deployments to undo, oldest first, to get back to the last state that worked before
+ * the last change. It is empty if there is no such state.
  */
 export function lastChange(store: StoreView, stack: string): Deployment[] {
-  const history = historyOf(store, stack)
-  const end = history.findLastIndex((each) => hasPoint(store, each))
-  const start = history.findLastIndex(({ state }, index) => index < end && isSuccess(state))
-  return history.slice(start + 1, end + 1).filter((each) => hasPoint(store, each))
-}
-
-/** Describes it as in `deployment 4 of shop, submitted by ann`. */
-export function describe({ number, stack, user, isRollback }: Deployment): string {
-  const kind = isRollback ? ' (a rollback)' : ''
-  return `deployment ${number} of ${stack}${kind}${user && `, submitted by ${user}`}`
+  const series = lastSeries(withPoints(store, stack))
+  return series[0]?.base === 'working' && servicesOf(store, stack).length > 0 ? series : []
 }
 
 /** Removes the requests of finished deployments, and old records with their rollback points. */
@@ -70,7 +72,7 @@ export function cleanUp(store: StoreView): Action[] {
   const [records, points] = [new Set<string>(), new Set<string>()]
   for (const [stack, history] of stacks) {
     if (forgotten.includes(stack)) continue
-    const needed = removed.includes(stack) ? [] : neededPoints(store, history)
+    const needed = removed.includes(stack) ? [] : neededPoints(store, stack)
     const ended = history.filter(({ state }) => !isActive(state))
     const kept = [...needed, ...ended.slice(-HISTORY_MAX), ...queueOf(store, stack)]
     for (const { id } of needed) points.add(id)
@@ -91,13 +93,12 @@ function lastVersion(history: readonly Deployment[] = []): number {
   return history.at(-1)?.meta.version ?? 0
 }
 
-/** The points for undoing the last successful change, and the failures since. */
-function neededPoints(store: StoreView, history: readonly Deployment[]): Deployment[] {
-  const last = history.findLastIndex((each) => isSuccess(each.state) && hasPoint(store, each))
-  const start = history.findLastIndex(({ state }, index) => index < last && isSuccess(state))
-  const points = history.slice(start + 1).filter((each) => hasPoint(store, each))
-  // Of a long series of failures, the first has the state to return to.
-  const firstFailure = history.slice(last + 1).find((each) => hasPoint(store, each))
-  const essential = new Set([points[0], history[last], firstFailure, ...points.slice(-HISTORY_MAX)])
-  return points.filter((each) => essential.has(each))
+/** Keeps the points for undoing the last change and, until that has succeeded, the one before. */
+function neededPoints(store: StoreView, stack: string): Deployment[] {
+  const points = withPoints(store, stack)
+  const last = lastSeries(points)
+  const isFinal = last.some(({ state }) => isSuccess(state))
+  const earlier = isFinal ? [] : lastSeries(points.slice(0, -last.length))
+  // The first of a long series has the state to return to.
+  return [earlier, last].flatMap((series) => [...series.slice(0, 1), ...series.slice(-HISTORY_MAX)])
 }

@@ -1,20 +1,20 @@
 /** Finds the stacks whose last deployment has not succeeded. */
 import type { Problem } from '../../api/problems/problem.ts'
+import { identifierFrom } from '../../base/identifiers.ts'
 import { nameList } from '../../base/wording.ts'
 import { waitText } from '../../stack/wait-text.ts'
 import { isActive, isSuccess, type Deployment } from '../../store/tables/deployments.ts'
 import type { DeploymentWait } from '../../store/tables/deployments.ts'
 import type { StoreView } from '../../store/view.ts'
-import { lastStarted, queueOf, servicesOf } from './history.ts'
-import { identifierFrom } from '../../base/identifiers.ts'
-import { serviceState } from '../../control/state/service-state.ts'
+import { hasStarted, historyOf, lastChange, queueOf, servicesOf } from './history.ts'
+import { isResolved } from './outcome.ts'
 
 type Finding = Pick<Problem, 'Reason' | 'Advice' | 'AwaitedTask' | 'Intended'>
 
 export function deploymentProblems(store: StoreView): Problem[] {
   const stacks = new Set(store.list('deployments').map(({ stack }) => stack))
   return [...stacks].flatMap((stack) => {
-    const deployment = queueOf(store, stack)[0] ?? lastStarted(store, stack)
+    const deployment = queueOf(store, stack)[0] ?? historyOf(store, stack).findLast(isNoteworthy)
     if (deployment === undefined || isSuccess(deployment.state)) return []
     const { state, meta } = deployment
     const finding = isActive(state) ? unfinished(deployment) : stopped(store, deployment)
@@ -60,31 +60,23 @@ function remainder({ progress: { Remaining: names } }: Deployment): string {
 
 function stopped(store: StoreView, deployment: Deployment): Finding | undefined {
   const { stack, state, progress } = deployment
+  const isComplete = progress.ServiceIDs !== undefined
+  if (isComplete && state !== 'failed') return undefined
   if (servicesOf(store, stack).length === 0 || isResolved(store, deployment)) return undefined
   const [reason = ''] = state === 'failed' ? (progress.Result?.Reasons ?? []) : []
   const cause = reason && `: ${reason.replace(/\.$/, '')}`
-  const outcome = progress.ServiceIDs === undefined ? 'stopped halfway' : 'did not converge'
+  const stop = hasStarted(deployment) ? 'stopped halfway' : 'could not start'
+  const canUndo =
+    hasStarted(deployment) && !deployment.isRollback && lastChange(store, stack).length > 0
+  const undo = canUndo ? `, or return to the last version: skein stack rollback ${stack}` : ''
+  const outcome = isComplete ? 'did not converge' : stop
   return {
     Reason: `${subjectOf(deployment)} ${outcome}${cause}${remainder(deployment)}`,
-    Advice: `deploy the stack again, or return to the last version: skein stack rollback ${stack}`,
+    Advice: `deploy the stack again${undo}`,
   }
 }
 
-/**
- * Whether nothing is left of the failure: another tool has since updated the services that were
- * left out, and those that failed have come to work, as when a missing node has returned.
- */
-function isResolved(store: StoreView, { progress, meta }: Deployment): boolean {
-  const { Remaining: names, ServiceIDs: ids, Result: result } = progress
-  if (ids === undefined) {
-    const isUpdated = (name: string): boolean =>
-      (store.find('services', 'name', name)[0]?.specVersion ?? 0) > meta.version
-    return names.length > 0 && names.every(isUpdated)
-  }
-  return (result?.Culprits ?? []).every(({ ServiceID: id }) => {
-    const service = store.get('services', id)
-    if (service === undefined) return true
-    const { phase, failure } = serviceState(store, service)
-    return failure === undefined && (phase === 'converged' || phase === 'scheduled')
-  })
+/** Also counts a deployment that was refused when its turn came, because its client may be gone. */
+function isNoteworthy(deployment: Deployment): boolean {
+  return hasStarted(deployment) || (deployment.state === 'failed' && !deployment.isRollback)
 }

@@ -1,11 +1,11 @@
 /** Carries out a deployment that returns a stack to its state before its last change. */
 import { isJob } from '../../api/problems/task-history.ts'
+import type { ServiceJson } from '../../api/services/service-json.ts'
 import { nameList } from '../../base/wording.ts'
-import { fetchProgress } from '../../stack/progress/progress-state.ts'
 import { DeploymentStop, resultOf } from '../../stack/result.ts'
 import { restoreRecord } from '../../stack/rollback/bundle-record.ts'
 import { Rollback } from '../../stack/rollback/rollback.ts'
-import { StepWaits, runningTaskIds } from '../../stack/step-waits.ts'
+import { StepWaits } from '../../stack/step-waits.ts'
 import { channelId } from '../../store/tables/channels.ts'
 import { converge } from './convergence.ts'
 import type { StoredRequest } from './request.ts'
@@ -20,12 +20,21 @@ export async function rollBackStack(run: Run, request: StoredRequest): Promise<v
   const { ownedLabels } = run
   const write: Run['write'] = (derive) => run.write(derive)
   const rollback = new Rollback(
-    { ...components, ...context, name, api, write, ownedLabels },
+    {
+      ...components,
+      ...context,
+      name,
+      api,
+      write,
+      ownedLabels,
+      isUnattended: request.Unattended === true,
+    },
     { ...point, changes },
   )
   if (!run.hasStarted) {
     // A channel rolls back a migration that hangs.
-    if (request.Unattended !== true) await spareMigrations(run, request, rollback)
+    if (request.Unattended !== true)
+      await spareMigrations(run, request, await rollback.affectedServices())
     if (run.isInterrupted) throw new DeploymentStop(resultOf('interrupted', 'Nothing was changed.'))
     announce(run, request, undone)
     run.update({ Undoes: undone.map(({ number }) => number) })
@@ -48,16 +57,10 @@ export async function rollBackStack(run: Run, request: StoredRequest): Promise<v
 async function spareMigrations(
   run: Run,
   request: StoredRequest,
-  rollback: Rollback,
+  affected: ServiceJson[],
 ): Promise<void> {
-  const affected = await rollback.affectedServices()
-  const ids = affected.filter((each) => isJob(each) && !each.SkeinSchedule).map(({ ID }) => ID)
-  if (ids.length === 0) return
   const waits = new StepWaits(run.context, request, () => affected.map(({ Spec }) => Spec.Name))
-  for (const progress of (await fetchProgress(run.api, ids)).services) {
-    const taskIds = runningTaskIds(progress)
-    if (taskIds.length > 0) await waits.forMigration(progress.service, taskIds)
-  }
+  for (const job of affected.filter(isJob)) await waits.forMigration(job)
 }
 
 function announce({ context, store, name }: Run, request: StoredRequest, undone: Undone[]): void {

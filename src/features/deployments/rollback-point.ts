@@ -8,7 +8,6 @@ import { currentStack, sealStack, unsealStack } from '../../stack/rollback/saved
 import type { SavedStack } from '../../stack/rollback/saved-stack.ts'
 import type { Step } from '../../stack/steps.ts'
 import { fileReferences } from '../../store/specs/file-references.ts'
-import type { Labels } from '../../store/specs/spec.ts'
 import { isActive } from '../../store/tables/deployments.ts'
 import { sealedContent } from '../../store/tables/secrets.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
@@ -21,7 +20,6 @@ import type { Run } from './run.ts'
 const POINT_BYTES_MAX = 1024 * 1024
 
 export interface RollbackPoint extends SavedStack {
-  readonly ownedLabels: Readonly<Record<string, Labels>>
   /** The digest of the bundle that the deployment applies. */
   readonly bundle: string | undefined
 }
@@ -78,14 +76,11 @@ export function undoneBy(
   if (Undoes !== undefined && last?.id !== Undoes)
     throw invalidArgument(`stack ${stack} has been changed by another deployment since`)
   const candidates = Undoes === undefined || last === undefined ? lastChange(store, stack) : [last]
-  const undone = candidates.flatMap(({ id, number }) => {
+  const [first, ...rest] = candidates.flatMap(({ id, number }) => {
     const point = readPoint(store, id)
     return point === undefined ? [] : { id, number, point }
   })
-  // Only a channel removes the stack that it has just created.
-  const start = undone.findLastIndex(({ point }) => point.specs.length === 0 && !Undoes)
-  const [first, ...rest] = undone.slice(start + 1)
   if (first !== undefined) return [first, ...rest]
-  const advice = 'deploy the files of that version instead'
-  throw invalidArgument(`stack ${stack} has no earlier version on record; ${advice}`)
+  const advice = 'deploy the files that you want instead'
+  throw invalidArgument(`stack ${stack} has no earlier version on record that worked; ${advice}`)
 }

@@ -4,7 +4,7 @@ import { redactError, redactFailedCommand } from '../../api/access/reader-view.t
 import type { ApiComponents } from '../../api/components.ts'
 import type { DeploymentJson } from '../../api/stacks/deployment-json.ts'
 import { pause } from '../../base/deadline.ts'
-import { SwarmError, invalidArgument, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, invalidArgument, isSwarmError, preconditionError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import { cancellation } from '../../control/commands/deployment-commands.ts'
 import { empty, json } from '../../http/reply.ts'
@@ -15,7 +15,7 @@ import type { Deployment } from '../../store/tables/deployments.ts'
 import { proposeContended } from '../../store/transactions/contended-proposal.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { describe, historyOf, lastStarted, queueOf } from './history.ts'
+import { historyOf, lastStarted, queueOf } from './history.ts'
 
 /** The number of deployments that can be running or waiting for one stack. */
 const QUEUE_MAX = 10
@@ -38,8 +38,10 @@ export function deploymentRoutes(components: ApiComponents): readonly Route[] {
     }),
     skeinRoute('POST /skein/stacks/{name}/deployments', 'change', async (request) => {
       const { store } = requireManager(components)
-      if (store.get('deployments', request.requestId) === undefined)
-        await submit(components, request)
+      const known = store.get('deployments', request.requestId)
+      await (known === undefined
+        ? submit(components, request)
+        : resubmit(components, request, known))
       return json(jsonOf(store, find(store, request.requestId), request))
     }),
     skeinRoute('GET /skein/deployments/{id}', 'read', async (request) => {
@@ -62,9 +64,10 @@ export function deploymentRoutes(components: ApiComponents): readonly Route[] {
 async function submit(components: ApiComponents, request: ApiRequest): Promise<void> {
   const minimumFormat = requiredFormat('deployments')
   const { store, propose } = requireWriter(components, request, { minimumFormat })
-  const [{ readRequest }, { packRequest }] = await Promise.all([
+  const [{ readRequest }, { packRequest }, { withDigests }] = await Promise.all([
     import('./request-schema.ts'),
     import('./request.ts'),
+    import('./image-digests.ts'),
   ])
   const [stack, { requestId: id, requester }] = [parameter(request, 'name'), request]
   if (!/^[A-Za-z0-9][\w.-]{0,254}$/.test(stack)) throw invalidArgument('invalid stack name')
@@ -72,7 +75,14 @@ async function submit(components: ApiComponents, request: ApiRequest): Promise<v
   // A rollback that has to wait may find something to undo by then.
   if (body.Stack === undefined && queueOf(store, stack).length === 0)
     (await import('./rollback-point.ts')).undoneBy(store, stack, body)
-  const parts = await packRequest(store, id, { ...body, salt: newIdentifier(components.random) })
+  const resolved = body.Stack && (await withDigests(components, request, body.Stack))
+  const salt = newIdentifier(components.random)
+  const parts = await packRequest(store, id, {
+    ...body,
+    ...(resolved && { Stack: resolved.stack }),
+    salt,
+  })
+  const Lines = resolved?.warnings.map((warning) => ({ warning })) ?? []
   const writes = parts.map((object): Action => ({
     type: 'create',
     table: 'deploymentData',
@@ -85,7 +95,7 @@ async function submit(components: ApiComponents, request: ApiRequest): Promise<v
     partCount: parts.length,
     isRollback: body.Stack === undefined,
     state: 'queued',
-    progress: { Lines: [], FirstLine: 0, Remaining: [] },
+    progress: { Lines, FirstLine: 0, Remaining: [] },
     deployed: {},
   } as const
   let transactions = 0
@@ -104,6 +114,24 @@ async function submit(components: ApiComponents, request: ApiRequest): Promise<v
     (error) => isSwarmError(error, 'ALREADY_EXISTS'),
   )
   for (const write of writes.slice(1)) await proposeNext([write])
+}
+
+/** The first attempt may have lost its connection before it had stored every part. */
+async function resubmit(
+  components: ApiComponents,
+  request: ApiRequest,
+  { id, state }: Deployment,
+): Promise<void> {
+  const { store, change } = requireWriter(components, {
+    ...request,
+    requestId: newIdentifier(components.random),
+  })
+  const { partsOf } = await import('./request.ts')
+  if (state !== 'queued' || partsOf(store, find(store, id)) !== undefined) return
+  await change(() =>
+    cancellation(find(store, id), { user: request.requester.user, isInterrupt: false }),
+  )
+  throw preconditionError('the connection was lost while the stack was submitted; deploy again')
 }
 
 /** @throws RESOURCE_EXHAUSTED */
@@ -157,7 +185,10 @@ function jsonOf(store: StoreView, deployment: Deployment, { caller }: ApiRequest
     CreatedAt: meta.createdAt,
     UpdatedAt: meta.updatedAt,
     CancelledBy: deployment.cancel?.user,
-    Behind: first === undefined || first.id === id ? undefined : describe(first),
+    Behind:
+      first === undefined || first.id === id
+        ? undefined
+        : { Stack: stack, Number: first.number, User: first.user },
     ...(isMasked ? (JSON.parse(JSON.stringify(progress), mask) as typeof progress) : progress),
   }
 }

@@ -24,6 +24,7 @@ import { putAction, type Action, type Proposer } from '../../store/transactions/
 import type { StoreView } from '../../store/view.ts'
 import type { LeaderComponents } from './feature.ts'
 import { lastStarted, queueOf, servicesOf } from './history.ts'
+import { baseOf } from './outcome.ts'
 
 /** The limits of the stored output. Its oldest lines are dropped. */
 const LINES_MAX = 300
@@ -57,6 +58,8 @@ export class Run {
   /** The labels that deployments have set, which change as this one proceeds. */
   readonly ownedLabels: Record<string, Labels>
   readonly deployed: Record<string, DeployedService>
+  /** Set once the result is known. */
+  #ending: { readonly state: DeploymentState; readonly others: typeof NO_ACTIONS } | undefined
   #progress: DeploymentProgress
   #hasStarted: boolean
   #isSuperseded = false
@@ -134,6 +137,8 @@ export class Run {
 
   #print(line: OutputLine): void {
     const { Lines: lines, FirstLine: first } = this.#progress
+    // A wait repeats its lines at each poll, and after a change of leader.
+    if (isDeepStrictEqual(line, lines.at(-1))) return
     const dropped = Math.max(0, lines.length + 1 - LINES_MAX)
     this.update({ Lines: [...lines.slice(dropped), line], FirstLine: first + dropped })
   }
@@ -179,7 +184,8 @@ export class Run {
   /** Records that the changes begin. `others` join the same transaction. */
   async start(Remaining: readonly string[], others = NO_ACTIONS): Promise<void> {
     this.update({ Remaining })
-    await this.#save({ state: 'running', ownedLabels: this.ownedLabels }, others)
+    const base = baseOf(this.store, this.name)
+    await this.#save({ state: 'running', base, ownedLabels: this.ownedLabels }, others)
     this.#hasStarted = true
   }
 
@@ -197,7 +203,18 @@ export class Run {
     const Reasons = stored.Reasons.slice(0, LINES_MAX).map(shortened)
     this.update({ Wait: undefined, Result: { ...stored, Reasons } })
     const state = this.#stateAfter(result)
-    await this.#save({ state }, isSuccess(state) ? onSuccess : NO_ACTIONS)
+    this.#ending = { state, others: isSuccess(state) ? onSuccess : NO_ACTIONS }
+    await this.storeResult()
+  }
+
+  hasResult(): boolean {
+    return this.#ending !== undefined
+  }
+
+  /** If this fails, it must be repeated without the steps, which could lead to another result. */
+  async storeResult(): Promise<void> {
+    const { state, others } = defined(this.#ending, 'the result of a deployment')
+    await this.#save({ state }, others)
     const fields = { stack: this.name, deployment: this.id, state }
     this.components.log.info(fields, 'a deployment has ended')
   }
@@ -229,10 +246,12 @@ export class Run {
 
   /** Proposes the actions that `derive` computes, if there are any. */
   async write(derive: () => readonly Action[]): Promise<void> {
-    const { proposer, signal } = this.components
+    const { proposer, signal, nodeId } = this.components
+    const { user, command } = this.record
+    const options = { signal, origin: { user, command, nodeId } }
     const propose: Proposer['propose'] = async (actions) => {
       signal.throwIfAborted()
-      return actions.length === 0 ? this.store : await proposer.propose(actions, { signal })
+      return actions.length === 0 ? this.store : await proposer.propose(actions, options)
     }
     await proposeContended({ propose }, derive)
   }

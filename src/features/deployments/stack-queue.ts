@@ -44,6 +44,7 @@ export class StackQueue implements LoopBody {
     }
     const current = this.#current
     const { run } = current
+    if (run.hasResult()) return await run.storeResult()
     const parts = partsOf(store, deployment)
     if (parts === undefined) {
       const remainingMs = current.sinceMs + PARTS_TIMEOUT_MS - clock.monotonicMs()
@@ -57,7 +58,7 @@ export class StackQueue implements LoopBody {
     } catch (error) {
       this.#components.signal.throwIfAborted()
       const mayRetry = ++current.attempts < OUTAGE_ATTEMPTS_MAX && !run.isInterrupted
-      if (mayRetry && isTemporary(error)) throw error
+      if (run.hasResult() || (mayRetry && isTemporary(error))) throw error
       await run.end(this.#resultOf(error))
     }
   }

@@ -138,8 +138,9 @@ function findNamesake(facts: Facts, step: ServiceStep, to: DataMount): Finding |
   const nodes = nodesWith(facts, source)
   const namesake = `volume ${source} on ${nameList(nodes)}`
   const more = others.length === 0 ? '' : ` So may ${nameList(others)}.`
+  const cause = `may hold its data under an earlier stack name.${more}`
   return {
-    text: `${empty} ${namesake} may hold its data under an earlier stack name.${more}`,
+    text: `${empty} ${namesake} ${cause} If this is a separate project, ignore this warning.`,
     copy: { from: { type: 'volume', source }, to, nodes },
   }
 }

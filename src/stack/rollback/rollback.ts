@@ -36,6 +36,8 @@ export interface RollbackContext extends StackAccess, Pick<DeployContext, 'print
   write(derive: () => readonly Action[]): Promise<void>
   /** Lets the labels that an operator has added stay. See `Deployment.ownedLabels`. */
   readonly ownedLabels: Readonly<Record<string, Labels>>
+  /** Lets a job that has failed run its saved spec again, because no operator will repair it. */
+  readonly isUnattended: boolean
 }
 
 export class Rollback {
@@ -43,6 +45,8 @@ export class Rollback {
   readonly #saved: SavedStack
   /** The rejections, by the name or ID of their object. */
   readonly #faults = new Map<string, string>()
+  /** The names of the services that stay as they are. */
+  readonly #skipped = new Set<string>()
 
   constructor(context: RollbackContext, saved: SavedStack) {
     this.#context = context
@@ -68,7 +72,9 @@ export class Rollback {
     }
     await this.#restoreServices()
     const { specs, unpromoted } = this.#saved
-    const names = new Set(specs.map(({ Name }) => Name)).difference(new Set(unpromoted))
+    const names = new Set(specs.map(({ Name }) => Name)).difference(
+      new Set([...unpromoted, ...this.#skipped]),
+    )
     return (await this.#services()).flatMap(({ ID, Spec }) => (names.has(Spec.Name) ? ID : []))
   }
 
@@ -109,13 +115,18 @@ export class Rollback {
   #withAddedLabels(saved: ServiceSpec, current: ServiceSpec): ServiceSpec {
     const owned = this.#context.ownedLabels[saved.Name]
     if (owned === undefined) return saved
-    return { ...saved, Labels: { ...saved.Labels, ...addedLabels(saved, current, owned) } }
+    const file = { ...saved, Labels: this.#saved.ownedLabels?.[saved.Name] ?? saved.Labels ?? {} }
+    return { ...saved, Labels: { ...saved.Labels, ...addedLabels(file, current, owned) } }
+  }
+
+  #skip({ Name: name }: ServiceSpec): void {
+    this.#skipped.add(name)
+    this.#context.warn(`${name} is not restored, because it would run again.`)
   }
 
   async #recreate(spec: ServiceSpec): Promise<void> {
     if (!this.#wasPlanned('remove', 'service', spec.Name)) return
-    if (this.#saved.completed?.includes(spec.Name) === true)
-      return this.#context.warn(`${spec.Name} is not restored, because it would run again.`)
+    if (this.#saved.completed?.includes(spec.Name) === true) return this.#skip(spec)
     this.#context.print(`Creating service ${spec.Name}`)
     await this.#context.api.createService(spec, {}, AS_SAVED)
   }
@@ -126,7 +137,8 @@ export class Rollback {
       // A new node or site must still run a job that has a task for each.
       const canSkipRun = spec.Mode?.ReplicatedJob && spec.Labels?.[PER_SITE_LABEL] === undefined
       if (canSkipRun) return { ...AS_SAVED, skipRun: '1' }
-      if (hasCompleted(this.#context.store, current.ID)) return undefined
+      const { isUnattended, store } = this.#context
+      if (!isUnattended || hasCompleted(store, current.ID)) return undefined
     }
     // A real rollback follows `rollback_config`.
     return isDeepStrictEqual(current.PreviousSpec, spec) ? { rollback: 'previous' } : AS_SAVED
@@ -140,8 +152,7 @@ export class Rollback {
     const isStuck = current.UpdateStatus?.State.endsWith('paused') === true
     if (isStuck || !isDeepStrictEqual(current.Spec, spec)) {
       const query = this.#queryFor(current, spec)
-      if (query === undefined)
-        return this.#context.warn(`${spec.Name} is not restored, because it would run again.`)
+      if (query === undefined) return this.#skip(spec)
       await api.updateService(current, spec, {}, query)
       const note = 'skipRun' in query ? ' without running it' : ''
       this.#context.print(`Restoring service ${spec.Name}${note}`)

@@ -1,6 +1,6 @@
 /**
  * The state of a stack before a deployment, to which a rollback returns. Release 0.4.0 stores the
- * same JSON for its channels, without `completed`.
+ * same JSON for its channels, without the optional fields.
  */
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
 import { filterQuery, type SwarmApi } from '../../client/swarm-api.ts'
@@ -32,6 +32,8 @@ export interface SavedStack {
   readonly completed?: readonly string[]
   /** What the deployment does, as in `create network shop_default`. The rest is an operator's. */
   readonly changes: readonly string[]
+  /** See `Deployment.ownedLabels`. */
+  readonly ownedLabels?: Readonly<Record<string, Labels>>
   readonly networkIds: readonly string[]
   /** The secrets and configs of the whole swarm, because a deployment can adopt one. */
   readonly files: Readonly<Record<FileTable, readonly SavedFile[]>>

@@ -82,8 +82,6 @@ export interface DeployedService {
   readonly id: string
   /** Identifies the version that was deployed, without revealing its environment. */
   readonly mark: string
-  /** The digest of its image, or '' if the image is not pinned. */
-  readonly digest: string
   readonly wasChanged: boolean
 }
 
@@ -102,6 +100,8 @@ export interface Deployment extends StoredObject {
   readonly progress: DeploymentProgress
   /** The services that have been deployed, by name. A new leader continues after them. */
   readonly deployed: Readonly<Record<string, DeployedService>>
+  /** The state of the stack when it started. `broken` means that an earlier failure had lasted. */
+  readonly base?: 'empty' | 'working' | 'broken'
   /** The `skein.*` labels that deployments have set on each service. Absent until it starts. */
   readonly ownedLabels?: Readonly<Record<string, Labels>>
 }

@@ -51,7 +51,16 @@ export async function rollBack(
   // The policy accepts the images of the recorded bundle.
   await session.write(() => restoreRecord(store, name, { digest, record }))
   const write: Session['write'] = (derive) => session.write(derive)
-  const access = { ...components, ...context, store, name, api, write, ownedLabels: {} }
+  const access = {
+    ...components,
+    ...context,
+    store,
+    name,
+    api,
+    write,
+    ownedLabels: {},
+    isUnattended: true,
+  }
   const rollback = new Rollback(access, saved)
   const result = await awaitServices(session, await rollback.restore(), { isRollback: true })
   await rollback.removeAddedObjects()

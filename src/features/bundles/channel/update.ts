@@ -70,8 +70,8 @@ const SUBMITTED = { phase: 'converging', serviceIds: [], isPartial: false } as c
 async function deploy(session: Session, plan: BundlePlan, id?: string): Promise<UpdatePhase> {
   try {
     const submission = await deployBundle(session.context, plan, id)
-    if (!needsDeployment(plan)) return SUBMITTED
-    if ('serviceIds' in submission) return { ...SUBMITTED, serviceIds: submission.serviceIds }
+    if ('serviceIds' in submission)
+      return { ...SUBMITTED, serviceIds: needsDeployment(plan) ? submission.serviceIds : [] }
     // The swarm has switched formats since the update began.
     if (id === undefined)
       return { ...SUBMITTED, serviceIds: (await submission.followSteps()) ?? [] }
