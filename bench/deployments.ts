@@ -15,7 +15,7 @@ import { startSkein } from './skein-peer.ts'
 import { formatRange, markdownTable, summarise } from './statistics.ts'
 
 /** The pause before each measurement, in which a daemon can finish its previous update. */
-const REST_MS = 1000
+const REST_MS = 500
 
 /** The monitor periods are short, because they would hide everything else. */
 const PROJECT = `
@@ -26,7 +26,7 @@ services:
     command: ['true', '\${SCHEMA}']
   app:
     image: hello:1
-    command: [sleep, '\${APP}']
+    environment: {VERSION: '\${APP}'}
     stop_signal: SIGKILL
     ports: ['8080:80']
     depends_on: {migrate: {condition: service_completed_successfully}}
@@ -58,7 +58,7 @@ async function deployMs(
   [schema, app]: readonly [number, number],
 ): Promise<number> {
   const host = `unix://${join(peer.directory, 'skein.sock')}`
-  const env = { SKEIN_HOST: host, SCHEMA: String(schema), APP: String(100_000 + app) }
+  const env = { SKEIN_HOST: host, SCHEMA: String(schema), APP: String(app) }
   await sleep(REST_MS)
   const startMs = performance.now()
   const { code, stdout, stderr } = await run(program, ['deploy', '--file', file], { env })
