@@ -1,5 +1,5 @@
 /**
- * Times a small redeployment with `skein deploy`, beside another build of Skein, in interleaved
+ * Times a small redeployment with `skein deploy`, against another build of Skein, in interleaved
  * rounds. Usage: node bench/deployments.ts --peer OTHER_PROGRAM [--program FILE] [--rounds N]
  */
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'

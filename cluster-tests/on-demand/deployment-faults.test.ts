@@ -19,7 +19,7 @@ test.after.always(() => hasPrerequisites && swarm[Symbol.asyncDispose]())
 /** A deployment that has reached a step. Version 1 was deployed before it. */
 interface Reached {
   readonly client: Client
-  /** The versions that are on their way, in their order. The client's is the last. */
+  /** The versions that are in flight, in their order. The client's is the last. */
   readonly versions: readonly number[]
   readonly release?: () => void
 }

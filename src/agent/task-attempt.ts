@@ -375,7 +375,7 @@ export class TaskAttempt {
    */
   #exitStatus(exit: TaskExit): TaskStatus {
     this.#exit = exit
-    // The check reports a full disk at once, so that the leader does not blame the task's version.
+    // The check reports a full disk immediately, so that the leader does not blame the version.
     if (exit.exitCode !== 0) this.#components.disk?.isFull()
     const ended = this.#progress.complete(
       observeExit(this.#components.clock, exit, this.#progress.status),

@@ -16,7 +16,7 @@ import { servicesOf, writeProject, type Release } from './gated-stack.ts'
 const SERVICES = servicesOf(SHOP)
 /** A longer queue would outlast the timeouts of its clients. */
 const CLIENTS_MAX = 3
-/** These reach each step of a deployment on a swarm without faults. */
+/** Delays that reach each step of a deployment on a swarm without faults. */
 const INTERRUPTION_DELAYS_MS = [1_500, 3_000, 6_000, 9_000, 12_000]
 
 interface Options {

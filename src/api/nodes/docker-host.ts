@@ -1,5 +1,5 @@
 /**
- * Looks for a Docker installation beside this daemon. It only reads files, because a connection to
+ * Looks for a Docker installation on this host. It only reads files, because a connection to
  * Docker's socket would make systemd start a stopped Docker, and its containers with it.
  */
 import { opendir, readFile, stat } from 'node:fs/promises'

@@ -92,7 +92,7 @@ export interface Problem {
   readonly Intended?: true
   /** For `node-degraded` and `node-limited`: the services that the problem affects. */
   readonly ServiceIDs?: readonly string[]
-  /** Those of `ServiceIDs` that have a published port which the node cannot open. */
+  /** The entries of `ServiceIDs` that have a published port which the node cannot open. */
   readonly UnservedServiceIDs?: readonly string[]
   /** The site of the node that has the problem, or the only site that the problem concerns. */
   readonly Site?: string

@@ -2,10 +2,7 @@
 import { CommandError } from '../../base/command-error.ts'
 import { rejectOnAbort } from '../../base/deadline.ts'
 import { indentedMessage, printableText } from '../../base/printable.ts'
-import { SwarmApi } from '../../client/swarm-api.ts'
-import type { DeployOptions } from '../../stack/deployment.ts'
-import { dockerSocketWarnings } from '../../stack/mounts/docker-socket.ts'
-import { lostDataWarnings } from '../../stack/mounts/lost-data.ts'
+import { mountWarnings } from '../../stack/mounts/mount-warnings.ts'
 import type { StackPlan } from '../../stack/plan.ts'
 import { NOTHING_DEPLOYED } from '../../stack/validation.ts'
 import { promptLine } from '../client/prompt.ts'
@@ -15,19 +12,16 @@ import type { CommandContext } from '../parser/command.ts'
 export async function takePrecautions(
   context: CommandContext,
   plan: StackPlan,
-  { name: stack, isDryRun }: Pick<DeployOptions, 'name' | 'isDryRun'>,
+  { isDryRun }: { readonly isDryRun: boolean },
 ): Promise<void> {
-  const api = new SwarmApi(context.client)
-  const steps = plan.steps.filter((step) => step.type === 'service')
   const canAsk = !isDryRun && context.console.isTerminal && process.stdin.isTTY
-  const [sockets, losses] = await Promise.all([
-    dockerSocketWarnings(api, steps),
-    lostDataWarnings(api, { stack, steps, proceeds: !isDryRun && !canAsk }),
-  ])
-  for (const text of [...sockets, ...losses]) {
+  const { warnings, losesData } = await mountWarnings(context, plan, {
+    proceeds: !isDryRun && !canAsk,
+  })
+  for (const text of warnings) {
     context.console.writeError(`WARNING: ${indentedMessage(printableText(text))}\n`)
   }
-  if (canAsk && losses.length > 0 && !(await agrees(context))) {
+  if (canAsk && losesData && !(await agrees(context))) {
     throw new CommandError(NOTHING_DEPLOYED)
   }
 }

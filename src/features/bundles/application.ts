@@ -46,7 +46,10 @@ export async function deployBundle(
   const hasWaited = await awaitTurn(context, plan.options.name)
   const Incomplete = hasWaited || needsDeployment(plan)
   await context.client.request('POST /skein/bundles', { body: { ...plan.offer, Incomplete } })
-  if (!Incomplete) return { serviceIds: plan.serviceIds }
+  if (!Incomplete) {
+    const services = plan.stackPlan.steps.filter((step) => step.type === 'service')
+    return { serviceIds: services.flatMap(({ current }) => current?.ID ?? []) }
+  }
   // The leader's messages are stored, so they must already have the names of the files.
   const errorAt: LoadedStack['errorAt'] = (path, message) =>
     invalidArgument(withFileNames(plan.loaded.errorAt(path, message).message))

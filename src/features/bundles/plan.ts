@@ -4,7 +4,6 @@
  */
 import type { BundleCheckJson, BundleOfferJson } from './api-types.ts'
 import type { PredictionJson } from '../../api/dry-run/prediction-json.ts'
-import type { ServiceJson } from '../../api/services/service-json.ts'
 import { repositoryJson } from '../../trust/tuf/repository-json.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { verifyContent, type ProgressOptions } from './file/content.ts'
@@ -19,6 +18,7 @@ import type { LoadedStack } from '../../compose/load.ts'
 import type { DeployContext } from '../../stack/deploy-context.ts'
 import { Deployment, type DeployOptions } from '../../stack/deployment.ts'
 import { leftoverWarning } from '../../stack/objects.ts'
+import type { StackPlan } from '../../stack/plan.ts'
 import { RecordingClient } from '../../stack/recording-client.ts'
 import { NOTHING_DEPLOYED } from '../../stack/validation.ts'
 import { CommandError } from '../../base/command-error.ts'
@@ -44,10 +44,7 @@ export interface BundlePlan extends VerifiedBundle {
   /** The images that the manager lacks, or whose names will move. */
   readonly images: readonly string[]
   readonly prediction: PredictionJson
-  /** The IDs of the stack's services that exist. */
-  readonly serviceIds: readonly string[]
-  /** The services that have left the stack. */
-  readonly leftovers: readonly ServiceJson[]
+  readonly stackPlan: StackPlan
   readonly release: ReleasePlan['release']
 }
 
@@ -116,7 +113,7 @@ export async function planBundle(
 /** Warns about the services that have left the stack, unless they are pruned. */
 export function warnAboutLeftovers(
   context: DeployContext,
-  { leftovers, options }: BundlePlan,
+  { stackPlan: { leftovers }, options }: BundlePlan,
 ): void {
   if (!options.prune && leftovers.length > 0) context.warn(leftoverWarning(leftovers))
 }
@@ -162,13 +159,12 @@ async function changedImages(
 async function rehearse(
   context: DeployContext,
   { offer, loaded, options }: Pick<BundlePlan, 'offer' | 'loaded' | 'options'>,
-): Promise<Pick<BundlePlan, 'prediction' | 'serviceIds' | 'leftovers'>> {
+): Promise<Pick<BundlePlan, 'prediction' | 'stackPlan'>> {
   const client = new RecordingClient(context.client)
   await client.request('POST /skein/bundles', { body: offer })
   const silent = { ...context, client, print: () => undefined }
-  const { leftovers, steps } = await new Deployment(silent, loaded, options).rehearse()
-  const serviceIds = steps.flatMap((step) => (step.type === 'service' && step.current?.ID) || [])
-  return { prediction: await client.predict(), serviceIds, leftovers }
+  const stackPlan = await new Deployment(silent, loaded, options).rehearse()
+  return { prediction: await client.predict(), stackPlan }
 }
 
 /** The daemon cannot validate a stack that lacks a variable, but these can be looked up. */

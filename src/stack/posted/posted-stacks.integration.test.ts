@@ -218,3 +218,11 @@ test.serial('a plan says which privileges and devices a service would gain', asy
   await post('deploy', { Content })
   t.notRegex((await warnings()).join(), /privileged|device/)
 })
+
+test.serial('a plan warns if a service would lose sight of its data', async (t) => {
+  const { post } = await setUp(t)
+  const mounting = (source: string) => ({ Content: `${WEB}    volumes: ['${source}:/data']\n` })
+  await post('deploy', mounting('/srv/old'))
+  const { Warnings } = (await post('plan', mounting('/srv/new'))).json() as StackPlanJson
+  t.regex(Warnings.join('\n'), /shop_web[^]*\/srv\/old/)
+})

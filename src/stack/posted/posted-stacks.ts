@@ -19,6 +19,7 @@ import { HIDDEN } from '../../http/callers.ts'
 import type { DeployContext } from '../deploy-context.ts'
 import { Deployment } from '../deployment.ts'
 import { describeStack } from '../edits/definition.ts'
+import { mountWarnings } from '../mounts/mount-warnings.ts'
 import { checkStackName } from '../objects.ts'
 import { TIMEOUT_DEFAULT_MS } from '../progress/progress-timeout.ts'
 import { RecordedDeployment, fetchHistory } from '../recorded-deployment.ts'
@@ -160,6 +161,10 @@ export class PostedStacks implements Stacks {
     const submission = await new Deployment(context, loaded, {
       ...options,
       base: loaded.base,
+      async beforeChanges(plan) {
+        const { warnings } = await mountWarnings(context, plan, { proceeds: !isDryRun })
+        for (const warning of warnings) context.warn(warning)
+      },
     }).start()
     if (submission instanceof RecordedDeployment) await submission.followSteps()
   }

@@ -13,6 +13,7 @@ import type { BundlePlan, VerifiedBundle } from '../plan.ts'
 import { entriesOf, fileName, partsOf, type Edition, type Entry } from './channel-index.ts'
 import { deleteExcept, downloadParts } from './download.ts'
 import type { Session } from './session.ts'
+import { mountWarnings } from '../../../stack/mounts/mount-warnings.ts'
 import { isOutage, isRejection } from '../../../stack/request-errors.ts'
 import { Setback } from './setback.ts'
 import { settingsOf } from './settings.ts'
@@ -167,6 +168,8 @@ export class Fetch {
       const plan = await planBundle(context, request)
       for (const warning of plan.prediction.Warnings) context.warn(warning)
       warnAboutLeftovers(context, plan)
+      const { warnings } = await mountWarnings(context, plan.stackPlan, { proceeds: true })
+      for (const warning of warnings) context.warn(warning)
       return plan
     } catch (error) {
       if (!(error instanceof PlanError)) throw error

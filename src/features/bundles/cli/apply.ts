@@ -17,6 +17,7 @@ import {
   DEPLOY_DETACH_FLAG,
   deploymentSettings,
 } from '../../../cli/progress-timeout.ts'
+import { takePrecautions } from '../../../cli/stack/precautions.ts'
 import { followDeployment } from '../../../cli/stack/progress.ts'
 import { printObject } from '../../../cli/commands/inspect.ts'
 import { readRoot } from '../../../cli/signing/trust-directory.ts'
@@ -61,8 +62,10 @@ export const apply: Command = {
       const plan = await planFromFlags(context, args, { bundle, settings })
       for (const warning of plan.prediction.Warnings) context.warn(indentedMessage(warning))
       warnAboutLeftovers(context, plan)
-      if (args.flag('dry-run')) return await showDryRun(context, args, plan)
-      if (!args.flag('quiet')) context.print(planText(bundle, plan))
+      const isDryRun = args.flag('dry-run')
+      if (!isDryRun && !args.flag('quiet')) context.print(planText(bundle, plan))
+      await takePrecautions(context, plan.stackPlan, { isDryRun })
+      if (isDryRun) return await showDryRun(context, args, plan)
       return await carryOut(context, plan, { quiet: args.flag('quiet') })
     } catch (error) {
       throw errorWithFileNames(error)

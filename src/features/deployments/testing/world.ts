@@ -26,7 +26,7 @@ interface Client {
   end(expected?: number): Promise<string>
 }
 
-/** Its members are arrow functions, so that tests can destructure it. The stack is called `s`. */
+/** The members are arrow functions, so that tests can destructure it. The stack is called `s`. */
 class World {
   readonly #t: ExecutionContext
   readonly swarm: FakeSwarm
