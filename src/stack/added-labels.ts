@@ -52,9 +52,9 @@ export function addedLabelWarning(
   const subject = `labels that are not in the file: ${nameList(keys, NAMES_MAX)}`
   if (!areKept)
     return `Warning: service ${service} loses ${subject}. To keep them, add them under deploy.labels.`
-  const flags = keys.map((key) => `--label-rm ${key}`).join(' ')
+  const flags = keys.join(' --label-rm ')
   return (
     `Warning: service ${service} keeps ${subject}. They protect its data. To remove them: ` +
-    `skein service update ${flags} ${service}`
+    `skein service update --label-rm ${flags} ${service}`
   )
 }

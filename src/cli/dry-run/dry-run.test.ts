@@ -18,6 +18,7 @@ import { deploy } from '../commands/stack.ts'
 import type { Command } from '../parser/command.ts'
 import { parseArguments } from '../parser/parse-arguments.ts'
 import { manager } from '../testing/skein.ts'
+import { withoutEncryption } from '../testing/without-encryption.ts'
 
 interface Result {
   readonly exitCode: number
@@ -57,8 +58,9 @@ async function setUp(t: ExecutionContext): Promise<Fixture> {
   swarm.write([
     { type: 'create', table: 'managerKeys', object: { id: 'n0', box: new Uint8Array() } },
   ])
+  const encryption = withoutEncryption(swarm)
   const api = await manager({
-    context: () => ({ nodeId: 'n0', store: swarm.store, proposer: swarm }),
+    context: () => ({ nodeId: 'n0', ...encryption }),
   })
   t.teardown(() => api.close())
   return {

@@ -7,14 +7,12 @@ import type { ApiFixture } from '../../../api/testing/fixture.ts'
 import { until } from '../../../base/testing/until.ts'
 import { run } from '../../../cli/run.ts'
 import { manager } from '../../../cli/testing/skein.ts'
-import { DecryptedStore } from '../../../cluster/keys/decrypted-store.ts'
+import { withoutEncryption } from '../../../cli/testing/without-encryption.ts'
 import { contentOf } from '../../../control/commands/secret-commands.ts'
 import { FakeSwarm } from '../../../control/testing/fake-swarm.ts'
 import { fileReferences } from '../../../store/specs/file-references.ts'
-import { CONTENT } from '../../../store/tables/secrets.ts'
 import type { Service } from '../../../store/tables/services.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
-import type { Action } from '../../../store/transactions/transaction.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { historyOf } from '../history.ts'
 import { deploymentProblems } from '../problems.ts'
@@ -108,29 +106,16 @@ class World {
     )
 }
 
-/** Stores sealed content in clear text, because the simulated swarm has no keys. */
-function sealed(action: Action): Action {
-  if (!('object' in action) || !(CONTENT in action.object)) return action
-  const object = { ...action.object, keyId: 'k', box: action.object[CONTENT] }
-  return { ...action, object } as Action
-}
-
 export async function setUp(t: ExecutionContext): Promise<World> {
   const swarm = new FakeSwarm()
   await swarm.start(2)
   swarm.write([
     { type: 'create', table: 'managerKeys', object: { id: 'n0', box: new Uint8Array() } },
   ])
-  const store = new DecryptedStore(swarm.store, {
-    decryptSecret: (object: { box: Uint8Array }) => ({ ...object, [CONTENT]: object.box }),
-    decryptService: (service: Service) => service,
-    decryptTask: (task: Task) => task,
-  } as never)
-  const propose: FakeSwarm['propose'] = (actions, options) =>
-    swarm.propose(actions.map(sealed), options)
+  const { store, proposer } = withoutEncryption(swarm)
   const leaderFailures = { fetch: () => Promise.resolve([]) }
   const fixture = await manager({
-    context: () => ({ nodeId: 'n0', store, proposer: { propose }, leaderFailures }),
+    context: () => ({ nodeId: 'n0', store, proposer, leaderFailures }),
     callers: { identify: () => ({ user: 'ann', access: 'change' }) },
   })
   t.teardown(() => Promise.all([fixture.close(), swarm.depose()]))
