@@ -9,7 +9,7 @@ import { READER_ROUTES } from '../../src/api/testing/reader-routes.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { dockerArchive } from '../../src/image/testing/image-fixtures.ts'
 import { baseLayer } from '../../src/image/testing/store-helpers.ts'
-import { api, run, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
+import { api, run, skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const rootTest = testRequiring('root', 'namespaces', 'ps').serial
@@ -87,6 +87,21 @@ async function plantInServices(swarm: TestSwarm, daemon: Daemon): Promise<void> 
   })
 }
 
+/** The health check fails, so the deployment stops at its gate. */
+async function plantInDeployment(daemon: Daemon, directory: string): Promise<void> {
+  const db = {
+    image: IMAGE,
+    environment: { PASSWORD: `${MARKER}gate` },
+    healthcheck: { test: 'echo "$$PASSWORD"; exit 1', interval: '100ms', retries: 1 },
+    stop_signal: 'KILL',
+    deploy: { restart_policy: { condition: 'none' } },
+  }
+  const app = { image: IMAGE, depends_on: { db: { condition: 'service_healthy' } } }
+  const file = join(directory, 'gated.yml')
+  writeFileSync(file, JSON.stringify({ services: { db, app } }))
+  await skein(daemon, 'stack', 'deploy', '-c', file, 'gated')
+}
+
 async function plantOnNode(daemon: Daemon, directory: string): Promise<void> {
   const post = (path: string, body: object): Promise<unknown> =>
     api(daemon.socket, 'POST', path, body)
@@ -112,10 +127,12 @@ async function readerPaths(swarm: TestSwarm, daemon: Daemon): Promise<string[]> 
   const { Id } = (await api(daemon.socket, 'POST', '/containers/web.1/exec', exec)) as {
     Id: string
   }
+  const history = await api(daemon.socket, 'GET', '/skein/stacks/gated/deployments')
   const names: Readonly<Record<string, readonly string[]>> = {
     nodes: (await swarm.nodes(daemon)).map(({ ID }) => ID),
     services: ['web', 'unhealthy', 'braces', 'shop_shares'],
-    stacks: ['shop'],
+    stacks: ['shop', 'gated'],
+    deployments: [history.Deployments[0].ID],
     tasks: tasks.map(({ ID }) => ID),
     images: [IMAGE, 'built:1'],
     distribution: ['built:1'],
@@ -158,6 +175,7 @@ rootTest('no route shows a secret to a read-only user', async (t) => {
   await swarm.loadImage()
   await plantOnNode(daemon, directory)
   await plantInServices(swarm, daemon)
+  await plantInDeployment(daemon, directory)
 
   const top = (psArgs: string): string => `/containers/web.1/top?ps_args=${encodeURI(psArgs)}`
   const revealingPaths = ['axeww', 'e -A', '-ef -o pid,args', '-exww'].map(top)

@@ -27,6 +27,7 @@ import type { SwarmStatus } from '../../cluster/swarm-status.ts'
 import type {
   InitRequest,
   ReplicaFreshness,
+  SwarmContext,
   SwarmControl,
   SwarmManagement,
   SwarmUpgrade,
@@ -303,6 +304,9 @@ export class LocalSwarm implements SwarmControl, SwarmManagement {
   }
 }
 
+/** The store whose deployments are carried out, if it is not that of the fixture's swarm. */
+type Replica = Pick<SwarmContext, 'store' | 'proposer'>
+
 /** A running server and its components. */
 export interface ApiFixture {
   readonly swarm: LocalSwarm
@@ -320,7 +324,7 @@ export interface ApiFixture {
  * opens only `deployments`, so `extra` must include the components of others that the test calls.
  */
 export async function startFixture(
-  extra: Partial<ApiComponents> & Readonly<Record<string, unknown>> = {},
+  extra: Partial<ApiComponents & { replica: Replica }> & Readonly<Record<string, unknown>> = {},
 ): Promise<ApiFixture> {
   const directory = await mkdtemp(join(tmpdir(), 'skein-api-'))
   const socketPath = join(directory, 'skein.sock')
@@ -362,7 +366,7 @@ export async function startFixture(
   const stop = startSimpleOrchestrator(swarm)
   const server = await createApiServer(components, { socketPath })
   const leadership = new FakeLeadership()
-  const loops = startDeployments(components, swarm, leadership)
+  const loops = startDeployments(components, extra.replica ?? swarm, leadership)
   return {
     swarm,
     images,
@@ -381,10 +385,9 @@ export async function startFixture(
 
 function startDeployments(
   components: RouteComponents,
-  swarm: LocalSwarm,
+  { store, proposer }: Replica,
   raft: FakeLeadership,
 ): AsyncDisposable {
-  const { store, proposer } = components.context() ?? swarm
   const loops = testLoops({ store, clock: components.clock, raft })
   const listening = Promise.resolve(components.connect)
   addDeploymentLoop({ ...components, nodeId: 'n0', store, proposer, loops, listening })

@@ -61,6 +61,7 @@ async function setUp(t: ExecutionContext): Promise<Fixture> {
   const encryption = withoutEncryption(swarm)
   const api = await manager({
     context: () => ({ nodeId: 'n0', ...encryption }),
+    replica: encryption,
   })
   t.teardown(() => api.close())
   return {

@@ -116,6 +116,7 @@ export async function setUp(t: ExecutionContext): Promise<World> {
   const leaderFailures = { fetch: () => Promise.resolve([]) }
   const fixture = await manager({
     context: () => ({ nodeId: 'n0', store, proposer, leaderFailures }),
+    replica: { store, proposer },
     callers: { identify: () => ({ user: 'ann', access: 'change' }) },
   })
   t.teardown(() => Promise.all([fixture.close(), swarm.depose()]))
