@@ -229,7 +229,7 @@ export class RecordedDeployment {
 
   #stillRunning(kind: DeploymentResult['Kind'], reasons: readonly string[]): DeploymentStop {
     const { Stack: stack, Remaining: remaining } = this.#json
-    const rest = remaining.length === 0 ? '' : ` Not deployed yet: ${nameList(remaining, 10)}.`
+    const rest = remaining.length === 0 ? '' : ` Not deployed: ${nameList(remaining, 10)}.`
     const advice = `The deployment has not ended.${rest} To follow it: skein stack attach ${stack}`
     return new DeploymentStop({ ...resultOf(kind, ...reasons), Advice: [advice] })
   }

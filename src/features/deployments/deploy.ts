@@ -25,6 +25,8 @@ export async function deployStack(
   stack: DesiredStack,
 ): Promise<void> {
   const ids = run.progress.ServiceIDs ?? (await runSteps(run, request, stack))
+  // A detached deployment has applied its bundle once it has made every change.
+  if (request.Detached) await run.write(() => markComplete(run.store, run.name, request.Bundle))
   const result = await converge(run, ids, request)
   const { specs } = await currentStack(run, { record: undefined, changes: [] })
   const saved = readPoint(run.store, run.id)?.specs
