@@ -4,6 +4,7 @@ import test from 'ava'
 import { send } from '../../api/testing/client.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { until } from '../../base/testing/until.ts'
+import { ApiClient } from '../../client/connection.ts'
 import { historyOf } from './history.ts'
 import { QUICK, setUp, shop, withVersionOne } from './testing/world.ts'
 
@@ -268,4 +269,14 @@ test('a tag that moves after the submission does not change the deployment', asy
   finish(2)
   await waitFor(() => image('app') !== 'app:1')
   t.is(image('app'), `app:2@${digest}`)
+})
+
+test('a daemon that is stopping refuses to watch a deployment', async (t) => {
+  const { deploy, fixture, store } = await setUp(t)
+  await deploy(shop(1), 'deploy -d').end()
+  const caller = { user: '', access: 'read' } as const
+  const client = new ApiClient('this daemon', 'test', () => fixture.connect(caller))
+  const path = `/skein/deployments/${historyOf(store, 's')[0]?.id}`
+  await fixture.close()
+  await t.throwsAsync(client.get(path, { after: '1000000' }), { message: /stopping/ })
 })

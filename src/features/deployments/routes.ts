@@ -160,6 +160,8 @@ async function changed(
   await pause(components.clock, WATCH_TIMEOUT_MS, AbortSignal.any([signal, found.signal])).finally(
     unsubscribe,
   )
+  // Without an error, a client inside a stopping daemon would ask again in a loop that blocks it.
+  signal.throwIfAborted()
 }
 
 function find(store: StoreView, id: string): Deployment {

@@ -98,7 +98,9 @@ async function failure(session: Session, result: DeploymentResult): Promise<Upda
     isSiteAtFault(session.store, servicesOf(session), { isTimeout: kind === 'timed-out' })
   const taskId = culprits[0]?.TaskID
   const task = taskId ? await session.api.task(taskId).catch(ignoreStatus(404)) : undefined
-  const reason = session.publicText([...reasons, ...(task ? [taskError(task)] : [])].join('\n'))
+  const error = task === undefined || kind === 'timed-out' ? [] : [taskError(task)]
+  const lines = [...reasons, ...error].map((line) => line.replace(/\.$/, ''))
+  const reason = session.publicText(lines.join('\n'))
   return { phase: 'reverting', isTemporary, reason }
 }
 
