@@ -220,10 +220,10 @@ test('an update survives the loss of the leader, and waits for a canary', async 
   )
   t.is((await service(first, 'web')).Spec.TaskTemplate.ContainerSpec.Args?.at(-1), 'v4')
 
-  // A demotion rotates the key that the settings are sealed under.
+  // A demotion rotates the key of the settings. A scheduled check may beat the requested one.
   await office.succeed(first, 'node demote n2')
   await swarm.leader([first, third])
-  t.regex(await office.succeed(first, 'bundle retry shop'), /was applied/)
+  t.regex(await office.succeed(first, 'bundle retry shop'), /was applied|is up to date/)
   t.deepEqual(await environment(first), ['SITE=north'])
 })
 
