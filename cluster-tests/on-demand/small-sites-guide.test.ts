@@ -25,6 +25,9 @@ guideTest('the commands of the guide to small sites work as typed', async (t) =>
   await cluster.cutPower(first)
   await cluster.follow(GUIDE, 'Lose a machine')
   t.deepEqual(cluster.outputs('curl'), ['started on node1\nstarted on node2\n'])
+  // The guide assumes that clients use node2 for a while, so that its data continues.
+  const requests = ['--rate', '10/s', 'http://198.51.100.50:8080/?[1-150]']
+  hosts.run(MACHINES.indexOf(LAPTOP), 'curl', '-fsS', ...requests)
 
   hosts.setLink(0, 'up')
   await first.start()
