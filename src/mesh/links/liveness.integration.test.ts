@@ -235,7 +235,8 @@ timedTest.serial('a process that stalls repeatedly still detects a dead peer', a
   // Each stall delays a timer by 0.8 s. If stalls never counted, detection would take four times as
   // long.
   t.true(detectionMs < limitMs + 2_500, `${detectionMs} of ${limitMs} ms`)
-  t.deepEqual(lost, [{ peer: peer.self.nodeId, reason: 'timeout' }])
+  // A link reports a loss for each session that was its last, so there may be more than one.
+  t.deepEqual(lost[0], { peer: peer.self.nodeId, reason: 'timeout' })
 })
 
 test.serial('a process that stalls repeatedly keeps its link to a live peer', async (t) => {
