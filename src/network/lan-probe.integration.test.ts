@@ -16,6 +16,8 @@ for (const [prefix, suffix, remote] of [
     run('ip link set eth0 addrgenmode none', router)
     run(`ip link set eth0 up && ip address add ${gateway}${suffix} dev eth0`, router)
     run(`ip address add ${prefix}2${suffix} dev eth0 && ip route add default via ${gateway}`)
+    // Solicitations come from a link-local address. The kernel's own is tentative for up to 2 s.
+    run('ip address add fe80::2/64 nodad dev eth0')
     // The partner, its floating address, a client that is offline and a static entry.
     for (const [host, mac, state] of [
       [3, 3, 'reachable'],
