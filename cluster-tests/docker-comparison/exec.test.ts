@@ -87,15 +87,20 @@ compare(
       await check(engine, 'echo $(id -u) $(id -G) $HOME', { User })
     }
     await check(engine, 'grep CapEff /proc/self/status')
-    await check(engine, 'stty size', { Tty: true, ConsoleSize: [12, 34] }, { Tty: true })
+    // crun sets the size while the process is starting, but before any input can reach it.
+    const sized = { Tty: true, AttachStdin: true, ConsoleSize: [12, 34] }
+    const exec = await Exec.create(engine, 'read -r line; stty size', sized)
+    const session = await exec.start({ Tty: true })
+    session.connection?.write('\n')
+    engine.record('ConsoleSize', await readSession(session))
     await check(engine, 'kill -TERM $$')
     await check(engine, 'sleep 600 & echo left behind')
     await check(engine, 'cat; echo no input')
   },
   {
-    'stty size {"Tty":true,"ConsoleSize":[12,34]} {"Tty":true}': {
+    ConsoleSize: {
       reason: 'ConsoleSize was added in Docker 23.',
-      skein: { status: 101, raw: '12 34\r\n', code: 0 },
+      skein: { status: 101, raw: '\r\n12 34\r\n' },
     },
     [`${BOTH} {} {"Tty":true}`]: {
       reason: 'dockerd drops the standard error that the client asked for.',

@@ -99,7 +99,10 @@ function terminalConformance(
     const operations = requireCapability(fixture().executor, 'exec')
     const { directory } = await startTask(t, fixture(), { script: 'echo up; sleep 600' })
     await untilOutput(directory, 'up')
-    const exec = await operations.exec(directory, shell('stty size; exec sh', { terminal: SIZE }))
+    // crun sets the size while the process is starting, but before any input can reach it.
+    const script = 'read -r line; stty size; exec sh'
+    const exec = await operations.exec(directory, shell(script, { terminal: SIZE }))
+    exec.input.write('\n')
     t.regex(await untilPrinted(exec, '31 97'), /31 97/)
     exec.resize({ rows: 12, columns: 34 })
     // Resizing is asynchronous, so the shell polls until the new size arrives.
