@@ -12,7 +12,7 @@ import { missingAddon } from '../../network/netlink/testing/sandbox.ts'
 import { testUnless } from '../../base/testing/needs.ts'
 import { SimulatedClock } from '../../raft/runtime/in-memory/simulated-clock.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
-import { DEFAULT_LINK_TIMERS, type LinkTimers } from './link-interfaces.ts'
+import { DEFAULT_LINK_TIMERS } from './link-interfaces.ts'
 import { nodeKey } from '../../identity/node-key.ts'
 import { FULL_MESH_MEMBERS_MAX } from '../topology/topology.ts'
 import type { MeshHost } from '../mesh.ts'
@@ -39,10 +39,9 @@ async function createFixture(
   t: ExecutionContext,
   peerDeadAfterMs = 1_500,
   clock: Clock = systemClock,
-  timers: Partial<LinkTimers> = {},
 ): Promise<Fixture> {
   const [seed, peerSeed] = [systemRandom.bytes(32), systemRandom.bytes(32)]
-  const mesh = await loopbackMesh({ privateKeySeed: seed, timers }, clock)
+  const mesh = await loopbackMesh({ privateKeySeed: seed }, clock)
   const lost: { peer: string; reason: LossReason }[] = []
   mesh.raft.setReceiver({
     onFrame: () => {},
@@ -105,13 +104,9 @@ interface TimedFixture extends Omit<Fixture, 'start'> {
   readonly beat: () => Promise<void>
 }
 
-async function createTimedFixture(
-  t: ExecutionContext,
-  timers: Partial<LinkTimers> = {},
-  peerFormat = 1,
-): Promise<TimedFixture> {
+async function createTimedFixture(t: ExecutionContext, peerFormat = 1): Promise<TimedFixture> {
   const clock = new SimulatedClock()
-  const { mesh, lost, start } = await createFixture(t, 600_000, clock, timers)
+  const { mesh, lost, start } = await createFixture(t, 600_000, clock)
   // The peer dials a dead address, so that there is only one connection.
   const peer = await start('0', '/ip4/127.0.0.1/tcp/1', peerFormat)
   mesh.setMembers([peer.self])
@@ -124,6 +119,9 @@ async function createTimedFixture(
     const before = receivedBytes()
     await clock.advance(PING_WINDOW_MS)
     await until(() => receivedBytes() > before && mesh.peers()[0]?.rttMs !== undefined)
+    // Collect the other responses too, or the next beat could end on one of them, and the simulated
+    // clock would run ahead of the peer until the link timed out.
+    await mesh.request(peer.self.nodeId, unchecked('pid'), null)
   }
   // A link has a longer timeout until it has measured two round trips.
   await beat()
@@ -171,7 +169,7 @@ timedTest.serial(
 )
 
 timedTest.serial('sending to a hung peer on a metered link does not keep it alive', async (t) => {
-  const fixture = await createTimedFixture(t, {}, 2)
+  const fixture = await createTimedFixture(t, 2)
   const { mesh, lost, clock, peer } = fixture
   await fixture.beat()
   mesh.setMembers([{ ...peer.self, isMetered: true }])
@@ -206,9 +204,7 @@ test.serial('a process exits on its own after closing its mesh', async (t) => {
 })
 
 timedTest.serial('pings keep an idle link up and measure its round-trip time', async (t) => {
-  // `beat` may return on the response to the previous ping, which is at most two intervals old.
-  const deadAfterMs = 3 * PING_WINDOW_MS
-  const { mesh, lost, beat } = await createTimedFixture(t, { deadAfterMs })
+  const { mesh, lost, beat } = await createTimedFixture(t)
   for (let beats = 0; beats < 20; beats += 1) await beat()
   t.deepEqual(lost, [])
   t.is(typeof mesh.peers()[0]?.rttMs, 'number')
@@ -235,8 +231,7 @@ timedTest.serial('a process that stalls repeatedly still detects a dead peer', a
   // Each stall delays a timer by 0.8 s. If stalls never counted, detection would take four times as
   // long.
   t.true(detectionMs < limitMs + 2_500, `${detectionMs} of ${limitMs} ms`)
-  // A link reports a loss for each session that was its last, so there may be more than one.
-  t.deepEqual(lost[0], { peer: peer.self.nodeId, reason: 'timeout' })
+  t.deepEqual(lost, [{ peer: peer.self.nodeId, reason: 'timeout' }])
 })
 
 test.serial('a process that stalls repeatedly keeps its link to a live peer', async (t) => {
