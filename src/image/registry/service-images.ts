@@ -344,9 +344,9 @@ export class ServiceImages {
   #ticketNumber(): number {
     const { peers, random } = this.#components
     const place = peers && ownSite(peers)
-    if (place === undefined) return random.integer(TICKET_RANGE)
-    const band = TICKET_RANGE - (TICKET_BANDS - placeRank(place)) * TICKET_BAND
-    return band + random.integer(TICKET_BAND)
+    const firstBand = TICKET_RANGE - TICKET_BANDS * TICKET_BAND
+    if (place === undefined) return random.integer(firstBand)
+    return firstBand + placeRank(place) * TICKET_BAND + random.integer(TICKET_BAND)
   }
 
   /** Whether a peer with `peerTicket` must leave the pull to this node. */

@@ -3,8 +3,10 @@ import { randomBytes } from 'node:crypto'
 import { gzipSync } from 'node:zlib'
 import test, { type ExecutionContext } from 'ava'
 import { at } from '../../base/assert.ts'
+import { systemRandom } from '../../base/random.ts'
 import { unlimitedClock, until } from '../../base/testing/until.ts'
 import { CHUNK_METHODS } from '../chunks/transfer/chunk-protocol.ts'
+import type { ImagePeers } from '../interfaces.ts'
 import { sha256 } from '../oci/digest.ts'
 import { MEDIA_TYPES } from '../oci/oci-document.ts'
 import { PEER_PULL_TIMEOUT_MS } from '../registry/service-images.ts'
@@ -25,6 +27,22 @@ const gzipped = (tar: Uint8Array) => ({ blob: gzipSync(tar), tar, type: MEDIA_TY
 function copies(network: SiteNetwork, site: string): number[] {
   const { down, up } = network.uplinkBytes(site)
   return [down, up].map((bytes) => Math.round((10 * bytes) / LAYER_BYTES) / 10)
+}
+
+/** Returns nodes that compare tickets only once all have one. Otherwise the first to draw wins. */
+function drawingTogether(network: SiteNetwork, names: readonly string[]): ImagePeers[] {
+  const drawn = new Set<string>()
+  return names.map((name) => {
+    const peers = network.node(name)
+    const request: ImagePeers['request'] = async (to, method, ...rest) => {
+      if (method === METHODS.pulling) {
+        drawn.add(name)
+        await until(() => drawn.size === names.length)
+      }
+      return await peers.request(to, method, ...rest)
+    }
+    return { ...peers, request }
+  })
 }
 
 async function openStores(
@@ -50,8 +68,11 @@ test('a node outside the sites pulls, and a site fetches one copy from it', asyn
   const root = layout.image([gzipped(randomLayer()), gzipped(appLayer)])
   registry.add('web', '1', { layout, root })
   const network = new SiteNetwork()
+  const nodes = drawingTogether(network, ['hub1', 'north1', 'north2'])
+  // The hub wins even with its highest possible ticket.
+  const highest = { ...systemRandom, integer: (bound: number) => bound - 1 }
   const stores = await Promise.all(
-    ['hub1', 'north1', 'north2'].map((name) => fixture.store({ peers: network.node(name) })),
+    nodes.map((peers, index) => fixture.store({ peers, ...(index === 0 && { random: highest }) })),
   )
   await Promise.all(stores.map((store) => store.ensure(`${registry.host}/web:1@${root.digest}`)))
   t.is(registry.count(/blobs/), 3, 'the config and the layers, once each')

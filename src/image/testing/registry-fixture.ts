@@ -1,7 +1,7 @@
 /** Image stores with registry access, for tests. */
 import { systemClock, type Clock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
-import { systemRandom } from '../../base/random.ts'
+import { systemRandom, type Random } from '../../base/random.ts'
 import type { SimulatedClock } from '../../raft/runtime/in-memory/simulated-clock.ts'
 import { ImageStore, type ImageComponents } from '../image-store.ts'
 import type { ImagePeers, TransferProgress } from '../interfaces.ts'
@@ -15,6 +15,7 @@ interface StoreOptions {
   readonly isOffline?: boolean
   readonly fetch?: ImageComponents['fetch']
   readonly clock?: Clock
+  readonly random?: Random
   /** Stores with the same name share a directory, as a daemon does before and after a restart. */
   readonly name?: string
 }
@@ -38,7 +39,7 @@ export async function registryFixture(): Promise<RegistryFixture> {
     async store(options = {}) {
       const { registries = { mirrors: [], insecure: [] }, peers, fetch = transport } = options
       const { clock = systemClock, name = `${count++}`, isOffline } = options
-      const system = { clock, log: silentLogger, random: systemRandom }
+      const system = { clock, log: silentLogger, random: options.random ?? systemRandom }
       const store = await ImageStore.open(
         { ...system, peers, fetch },
         { directory: `${directory.path}/${name}`, registries, isOffline },
