@@ -207,8 +207,12 @@ for (const { release, format, tag } of [
 
       await follower.upgrade()
       await swarm.leader()
-      const early = await skein(follower, 'swarm', 'upgrade')
-      t.regex(early.stderr, new RegExp(`n1 \\(runs Skein ${release}\\)`))
+      // The leader may have stayed in office, while the follower has yet to connect to it.
+      const early = await until('the follower to be connected', async () => {
+        const { stderr } = await skein(follower, 'swarm', 'upgrade')
+        return !stderr.includes('n1 (is offline)') && stderr
+      })
+      t.regex(early, new RegExp(`n1 \\(runs Skein ${release}\\)`))
       // This succeeds, because the swarm already has the newest format that the old manager knows.
       await skeinOk(leader, 'swarm', 'upgrade')
       await skeinOk(leader, 'service', 'update', '--detach', '--label-add', 'mixed=yes', 'web')
