@@ -214,7 +214,19 @@ interface Ban {
   readonly instead: string
 }
 
+/** These build regular expressions from constants, or from input that cannot do harm there. */
+const BUILDS_EXPRESSIONS = [
+  ...['reader-view', 'list-filters', 'info-json', 'live-table', 'ignore-rules', 'bundle-paths'],
+  ...['match-path', 'lexer', 'router', 'local-callers', 'selinux', 'gvisor-spec', 'host-checks'],
+  'settings-file',
+].join('|')
+
 const BANNED: readonly Ban[] = [
+  {
+    where: new RegExp(`^src/(?!.*/(?:${BUILDS_EXPRESSIONS})\\.ts|.*\\.test\\.ts|.*/testing/)`),
+    what: /^\s.*\bRegExp\(/,
+    instead: 'a pattern from input can block the thread; use formats/wildcards.ts or withTimeLimit',
+  },
   {
     where: /^src\/control\/(?!slot\/apply\.ts|plan\/plan\.ts|.*\.test\.ts|testing\/)/,
     what: /\.(?:setDesiredState|createTasks)\(|\.put\('tasks'/,
@@ -285,6 +297,18 @@ const BANNED: readonly Ban[] = [
     where: /^src\/(?!host\/run-nft\.ts|.*\.test\.ts|.*\/testing\/)/,
     what: /['"]nft['"]/,
     instead: 'run nft only through host/run-nft.ts',
+  },
+  {
+    where: /^src\/(?!raft\/|.*\.test\.ts|.*\/testing\/)/,
+    what: /\brm(?:dir)?\(.*recursive|'rm', '-\w*r/,
+    instead: 'use removeTree from host/files/tree-removal.ts, which handles any tree',
+  },
+  {
+    // These remove a few files that they have just created themselves.
+    where:
+      /^src\/(?!.*\/(?:ssh-login|keeper-launch|program-files|capabilities)\.ts|.*\.test\.ts|.*\/testing\/)/,
+    what: /\brmSync\(.*recursive/,
+    instead: 'use removeTree from host/files/tree-removal.ts, which does not block the thread',
   },
   {
     where: /^src\/network\/(?:ipvs|nftables|nft)\/(?!.*\.test\.ts)/,

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the programs that tests run against Skein: the docker CLI, Compose, a registry, Prometheus, Alertmanager,
 # skopeo, Buildah, restic, keepalived, containerd, gVisor, Chromium, journald, sshd, a software TPM, PostgreSQL, Pebble,
-# docker-py, debootstrap and, if micromamba is available, cosign, actionlint, Traefik and grpcurl. Requires root on Debian
+# docker-py, debootstrap, mkfs for XFS and Btrfs and, if micromamba is available, cosign, actionlint, Traefik and grpcurl. Requires root on Debian
 # or Ubuntu. Programs that are already installed are left alone.
 #
 # Installing most of them as packages would start a server, so only their binaries are extracted.
@@ -16,6 +16,7 @@ install_packages() { DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-
 from_conda=(cosign actionlint traefik grpcurl)
 if has_all docker docker-compose docker-registry skopeo buildah prometheus promtool prometheus-alertmanager chromium &&
   has_all containerd journalctl keepalived restic runsc sshd swtpm tpm2_create pebble debootstrap &&
+  has_all mkfs.xfs mkfs.btrfs &&
   has_postgres && has_docker_py && { has_all "${from_conda[@]}" || ! has micromamba; }; then
   exit 0
 fi
@@ -40,6 +41,7 @@ apt-get update -qq
 for program in skopeo buildah restic keepalived pebble debootstrap; do
   has $program || install_packages $program
 done
+has_all mkfs.xfs mkfs.btrfs || install_packages xfsprogs btrfs-progs
 has_docker_py || install_packages python3-docker
 if ! has_postgres; then
   # The tests run their own servers. This setting keeps the package from creating and starting one.

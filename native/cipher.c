@@ -14,7 +14,6 @@
 /* openssl/evp.h, version 1.1.0 and later. */
 #define EVP_CTRL_AEAD_GET_TAG 0x10
 #define EVP_CTRL_AEAD_SET_TAG 0x11
-#define OPENSSL extern __attribute__((weak, visibility("default")))
 OPENSSL const void *EVP_chacha20_poly1305(void);
 OPENSSL void *EVP_CIPHER_CTX_new(void);
 OPENSSL void EVP_CIPHER_CTX_free(void *context);
@@ -23,7 +22,6 @@ OPENSSL int EVP_CipherInit_ex(void *context, const void *cipher, void *engine, c
                               const uint8_t *nonce, int encrypts);
 OPENSSL int EVP_CipherUpdate(void *context, uint8_t *output, int *written, const uint8_t *input, int bytes);
 OPENSSL int EVP_CipherFinal_ex(void *context, uint8_t *output, int *written);
-OPENSSL void ERR_clear_error(void);
 
 static bool view_bytes(napi_env env, napi_value value, uint8_t **data, size_t *bytes) {
   napi_typedarray_type type;

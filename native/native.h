@@ -185,6 +185,13 @@ napi_value js_inspect_files(napi_env env, napi_callback_info info);
 napi_value js_create_files(napi_env env, napi_callback_info info);
 napi_value js_link_files(napi_env env, napi_callback_info info);
 
+/* Declares a function of the OpenSSL that Node exports. It is NULL if this Node does not. */
+#define OPENSSL extern __attribute__((weak, visibility("default")))
+OPENSSL void ERR_clear_error(void);
+
+/* certificate.c */
+napi_value js_is_chain_valid(napi_env env, napi_callback_info info);
+
 /* cipher.c */
 napi_value js_create_cipher(napi_env env, napi_callback_info info);
 napi_value js_encrypt(napi_env env, napi_callback_info info);
@@ -192,6 +199,11 @@ napi_value js_decrypt(napi_env env, napi_callback_info info);
 
 /* clock.c */
 napi_value js_boot_time_ms(napi_env env, napi_callback_info info);
+napi_value js_synchronised_time_ms(napi_env env, napi_callback_info info);
+
+/* watchdog.c */
+napi_value js_start_watchdog(napi_env env, napi_callback_info info);
+napi_value js_feed_watchdog(napi_env env, napi_callback_info info);
 
 /* memory.c */
 napi_value js_external_string(napi_env env, napi_callback_info info);

@@ -5,6 +5,7 @@ import { dirname, join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import { OPTION_FLAGS } from '../src/cli/daemon.ts'
 import { completionScript } from '../src/cli/parser/completion.ts'
+import { WATCHDOG_DROP_IN_PATH } from '../src/setup/install/hardware-watchdog.ts'
 import { LOCAL_PATHS, PACKAGE_PATHS, SETTINGS_PATH } from '../src/setup/install/paths.ts'
 import { INSTALL_MODULE, REMOVE_MODULE } from '../src/setup/install/selinux-module.ts'
 import { settingsTemplate } from '../src/setup/install/settings-file.ts'
@@ -80,6 +81,7 @@ if [ "$1" = purge ]; then
     # The purge probes how tasks can run on this machine, so stop the slice again.
     end_tasks
   fi
+  rm -f ${WATCHDOG_DROP_IN_PATH}
   mountpoint -q /var/lib/skein || rm -rf /var/lib/skein
   for group in ${GROUPS.join(' ')}; do
     ! getent group $group >/dev/null || groupdel $group || true

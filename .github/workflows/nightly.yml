@@ -25,6 +25,7 @@ jobs:
           - chaos-bugs
           - planner-bugs
           - leaks
+          - years
           - raft
           - layers
           - git

@@ -1,18 +1,13 @@
 /**
  * `npm run chaos` runs each seed in a sandbox with its own processes, mounts, links and `/run`. The
  * whole sandbox is torn down with its init process, however the test ends.
- *
- * Signals do not reach the sandboxed process. It cleans up and exits when its IPC channel to this
- * process closes, which also happens if this process is killed.
  */
-import { spawn, spawnSync } from 'node:child_process'
-import { once } from 'node:events'
 import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { HELP, exitWithUsage, parseCommandLine } from '../../scripts/usage.ts'
 import { TEST_SEED } from '../../src/base/testing/seed.ts'
-import { SANDBOX } from '../harness/sandbox.ts'
+import { requireSandbox, runInSandbox } from '../harness/sandbox.ts'
 import { testBuild, type TestBuild } from '../harness/test-builds.ts'
 import type { FaultTestOptions } from './fault-test.ts'
 import { ROUNDS_MIN } from './leaks/growth.ts'
@@ -51,13 +46,7 @@ if (values.leaks && (values.faults !== undefined || values.pair))
   exitWithUsage(USAGE, '--leaks injects no faults')
 if (!values.leaks && values.rounds !== undefined) exitWithUsage(USAGE, '--rounds requires --leaks')
 
-const [unshare, ...sandboxArguments] = SANDBOX
-const sandboxCheck = spawnSync(unshare, [...sandboxArguments, 'true'])
-if (sandboxCheck.status !== 0) {
-  const reason = sandboxCheck.error?.message ?? sandboxCheck.stderr.toString().trim()
-  process.stderr.write(`chaos: requires root and permission to create namespaces: ${reason}\n`)
-  process.exit(1)
-}
+requireSandbox('chaos')
 
 const interruption = new AbortController()
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => interruption.abort())
@@ -103,22 +92,10 @@ async function runSeed(seed: number, directory: string): Promise<boolean> {
   )
 }
 
-async function runSandboxed(
+function runSandboxed(
   options: FaultTestOptions | LeakTestOptions,
   env: Readonly<Record<string, string>>,
 ): Promise<boolean> {
-  if (interruption.signal.aborted) return false
-  const command = [process.execPath, join(import.meta.dirname, 'sandboxed.ts')]
-  const sandbox = spawn(unshare, [...sandboxArguments, ...command, JSON.stringify(options)], {
-    env: { ...process.env, ...env },
-    stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
-    // Use a separate process group. Otherwise Ctrl-C in a terminal would also kill the sandbox's
-    // clean-up commands.
-    detached: true,
-  })
-  interruption.signal.addEventListener('abort', () => {
-    if (sandbox.connected) sandbox.disconnect()
-  })
-  const [code] = (await once(sandbox, 'exit')) as [number | null]
-  return code === 0
+  const script = join(import.meta.dirname, 'sandboxed.ts')
+  return runInSandbox(script, options, { env, signal: interruption.signal })
 }

@@ -111,6 +111,8 @@ export const WORKLOADS: readonly Workload[] = [
       ...SECRET_FLAGS,
       ...HEALTH_FLAGS,
       ...labels(`skein.standby=${TAKEOVER_DELAY_MS}ms`, 'skein.standby.copy-interval=4s'),
+      // The rows in the kept volumes are evidence.
+      ...labels('skein.standby.remove-kept=off'),
     ],
   },
 ]

@@ -11,6 +11,8 @@ done
 shift
 
 ip link set lo up
+# Otherwise dockerd would use the socket of this machine's containerd, even a stale one.
+mount -t tmpfs tmpfs /run
 export DOCKER_HOST=unix://$cache/docker.sock
 rm -f "$cache/docker.sock" "$cache/pid"
 dockerd --data-root "$cache/data" --exec-root "$cache/exec" -H "$DOCKER_HOST" -p "$cache/pid" \

@@ -52,6 +52,21 @@ async function untilActive(t: ExecutionContext, daemon: Daemon): Promise<void> {
   t.log(`active again after ${(performance.now() - startedAt).toFixed(0)} ms`)
 }
 
+function labelNames(count: number): readonly string[] {
+  return Array.from({ length: count }, (_, index) => `n${index}`)
+}
+
+/**
+ * The commit index reaches the disk after the write is acknowledged, so a manager that has reopened
+ * its log applies the last entries only once it has been elected.
+ */
+async function untilLabelled(daemon: Daemon, names: readonly string[]): Promise<void> {
+  await until('every acknowledged label', async () => {
+    const text = await skeinOk(daemon, 'node', 'inspect', 'self')
+    return names.every((name) => text.includes(`"${name}": "xxx`))
+  })
+}
+
 /** Counts the log lines saying that the node is not participating in the swarm. */
 function countLoggedOutages(daemon: Daemon): number {
   const lines = daemon.log().split('\n')
@@ -96,12 +111,7 @@ diskTest('a single manager reports a full disk and loses no acknowledged write',
   t.is(countLoggedOutages(daemon), 1, 'the outage must be logged once, not on every attempt')
   t.deepEqual(pids(await swarm.untilRunning(daemon, 2)), before)
   t.regex(await until('a response', () => fetchText(daemon.host, 8041)), /^replica/)
-  const id = await nodeIdOf(daemon)
-  const labels = Object.keys(
-    (JSON.parse(await skeinOk(daemon, 'node', 'inspect', id)) as LabelledJson[])[0]?.Spec.Labels ??
-      {},
-  )
-  for (let count = 0; count < acknowledged; count += 1) t.true(labels.includes(`n${count}`))
+  await untilLabelled(daemon, labelNames(acknowledged))
   await skeinOk(daemon, 'service', 'scale', '--detach', 'web=3')
   await swarm.untilRunning(daemon, 3)
 })
@@ -116,13 +126,10 @@ diskTest('a manager whose log runs out of space reopens it with the ballast (lon
   const { acknowledged, error } = await writeUntilRejected(daemon)
   t.regex(error, /disk is full/)
   await untilActive(t, daemon)
+  await untilLabelled(daemon, labelNames(acknowledged))
   disk.fill()
   await skeinOk(daemon, 'node', 'update', '--label-rm', `n${acknowledged - 1}`, 'n1')
 })
-
-interface LabelledJson {
-  readonly Spec: { readonly Labels: Readonly<Record<string, string>> }
-}
 
 diskTest('a node whose disk stays full can leave the swarm and shut down', async (t) => {
   using disk = new SmallDisk(DISK_MIB)
@@ -175,8 +182,7 @@ test.serial(
     await until('an attempt to fail', hasFailed)
     await limitFileSize(daemon, 'unlimited')
     await untilActive(t, daemon)
-    const text = await skeinOk(daemon, 'node', 'inspect', id)
-    for (const name of ['a', 'b', 'c', 'd']) t.true(text.includes(`"${name}": "xxx`), name)
+    await untilLabelled(daemon, ['a', 'b', 'c', 'd'])
 
     await limitFileSize(daemon, 300_000)
     t.not((await write('f')).code, 0)

@@ -5,6 +5,7 @@
 import { cpSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { testRequiring } from '../../src/base/testing/needs.ts'
+import { DUPLICATE_REPORT_MS } from '../../src/mesh/links/duplicate-identity.ts'
 import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 
@@ -50,6 +51,7 @@ testRequiring('namespaces').serial(
       })
       if (attempt === 'first') await second.kill('SIGTERM')
     }
+    t.notRegex(await skeinOk(first, 'status'), /two machines/)
     await skeinOk(second, 'swarm', 'leave', '--force')
     await swarm.join(second, 'worker')
 
@@ -72,5 +74,16 @@ testRequiring('namespaces').serial(
       })
     }
     t.regex(JSON.stringify(await api(first.socket, 'GET', '/nodes')), DUPLICATE_WARNING)
+    // The machine that has fallen behind has no links, but a restarted manager still learns of it.
+    await until('one of the two machines to fall behind', async () => {
+      await skein(first, 'node', 'update', '--label-add', `write=${Date.now()}`, first.options.name)
+      const reports = await Promise.all([third, clone].map((node) => skein(node, 'status')))
+      return reports.some(({ stdout }) => stdout.includes('raft log'))
+    })
+    await first.kill('SIGTERM')
+    await first.start()
+    const isReported = async (): Promise<boolean> =>
+      /cloned: two machines run as this node/.test((await skein(first, 'status')).stdout)
+    await until('the restarted manager to report the clone', isReported, DUPLICATE_REPORT_MS)
   },
 )

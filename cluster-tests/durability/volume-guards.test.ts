@@ -37,10 +37,27 @@ dataTest('an outage spoils no copy and starts no job twice, and prune keeps both
     const path = `/volumes?filters=${encodeURIComponent('{"dangling":["true"]}')}`
     return ((await api(worker.socket, 'GET', path)) as { Volumes: unknown[] }).Volumes.length > 0
   })
+  const format = '{{.Node}} {{.Type}}: {{.Reclaimable}}'
+  const usage = await swarm.ok('system', 'df', '--all-nodes', '--format', format)
+  for (const node of ['n1', 'n2']) {
+    t.regex(usage, new RegExp(`^${node} Local Volumes: 0B \\(0%\\)$`, 'm'))
+    t.regex(usage, new RegExp(`^${node} Images: 0B`, 'm'))
+  }
+  await skeinOk(worker, 'run', '--name', 'done', '--volume', '/scratch', IMAGE, 'true')
+  const refused = await skein(manager, 'system', 'prune')
+  t.regex(refused.stderr, /On every node of the swarm \(2 nodes\).*add --force/s)
+  const pruned = await swarm.ok('system', 'prune', '--all', '--volumes', '--force')
+  t.regex(pruned, /^n2: reclaimed .*\n  deleted container: \w+\n  deleted volume: \w{64}\nTotal/m)
+  t.regex(await skeinOk(worker, 'system', 'prune', '--force'), /^n2: reclaimed 0B\nTotal/)
   await skeinOk(worker, 'volume', 'create', 'unused')
   for (const node of [manager, worker]) await skeinOk(node, 'volume', 'prune', '--all', '--force')
   t.is(await skeinOk(worker, 'volume', 'ls', '-q'), 'db\njob')
   t.is(await swarm.ok('volume', 'ls', '-q'), 'db')
+
+  await worker.kill()
+  const partial = await skein(manager, 'system', 'prune', '--force')
+  t.is(partial.code, 1)
+  t.regex(partial.stderr, /^warning: node n2 was not fully pruned: /)
 })
 
 dataTest('a drain keeps the task running until every check has passed', async (t) => {
@@ -120,5 +137,23 @@ testUnless('need' in earlier ? earlier : undefined).serial(
     t.deepEqual(await swarm.runningIds(), before)
     await swarm.applyPolicy('warn')
     await swarm.untilOutput(/^start\nstart\n$/, 'exec', 'db.1', 'cat', '/data/log')
+  },
+)
+
+const previous = earlierRelease('0.4.0')
+
+testUnless('need' in previous ? previous : undefined).serial(
+  'system df reports a node that runs 0.4.0 (long)',
+  async (t) => {
+    const settings = 'need' in previous ? [] : [{ program: previous }, { program: previous }]
+    await using swarm = new VolumeSwarm(229, settings)
+    await swarm.prepare()
+    await swarm.node(0).upgrade()
+    await swarm.untilReady(swarm.node(0), 2)
+    const { stdout } = await until('the old node to be reported', async () => {
+      const result = await skein(swarm.node(0), 'system', 'df', '--all-nodes')
+      return /node n2 is not included: .*too old/.test(result.stderr) && result
+    })
+    t.regex(stdout, /^n1 +Images /m)
   },
 )

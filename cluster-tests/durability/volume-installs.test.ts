@@ -7,6 +7,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { syncPath } from '../../src/base/durable-file.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { syncFileSystems } from '../../src/host/files/durable-directory.ts'
+import { clientCalls } from '../../src/host/files/file-calls.ts'
 import { CopyNodes } from '../../src/features/volume-copies/testing/copy-nodes.ts'
 import { TestPair } from '../../src/features/volume-copies/testing/test-pair.ts'
 import { PowerDisk } from '../harness/power-disk.ts'
@@ -37,6 +38,13 @@ function dieAfter(count: number): Disposable {
     const original = fs.promises[name]
     mock.method(fs.promises, name, (...args: readonly unknown[]): unknown =>
       ++calls > count ? Promise.reject(new Error('dead')) : Reflect.apply(original, null, args),
+    )
+  }
+  // A dead process does not remove its staged files either.
+  for (const name of ['unlink', 'rmdir'] as const) {
+    const original = clientCalls()[name]
+    mock.method(clientCalls(), name, (path: fs.PathLike) =>
+      calls > count ? Promise.reject(new Error('dead')) : original(path),
     )
   }
   syncBuiltinESMExports()

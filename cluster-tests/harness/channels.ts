@@ -39,8 +39,8 @@ export class ChannelServer implements Disposable {
     return `http://${address}:${port}`
   }
 
-  async start(address = '127.0.0.1'): Promise<this> {
-    await once(this.#server.listen(0, address), 'listening')
+  async start(address = '127.0.0.1', port = 0): Promise<this> {
+    await once(this.#server.listen(port, address), 'listening')
     return this
   }
 

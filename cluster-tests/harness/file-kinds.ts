@@ -19,7 +19,7 @@ export const SURVIVED = {
     '{tasks,containers}/*/process.json',
     '{tasks,containers}/*/memory',
     '{tasks,containers}/*/{pid,monitor.pid,started,exits/*}',
-    '{tasks,containers}/*/{hosts,hostname,resolv.conf,health.json}',
+    '{tasks,containers}/*/{hosts,hostname,resolv.conf,resolver.json,health.json}',
     '{tasks,containers}/*/{log,log.tmp,logs/*,*.log}',
     'containers/*/state.json',
   ],
@@ -41,6 +41,7 @@ export const SURVIVED = {
   node: [
     '{daemon.lock,disk.ballast,{images,swarm}/.*.spare}',
     'host.json',
+    'time-floor',
     'registry-passwords.json',
     'ui-tokens.json',
     'ui-certificate.pem',

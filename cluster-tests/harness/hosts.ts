@@ -224,12 +224,15 @@ export class HostSwarm extends TestSwarm {
   static async formed(
     hosts: HostList,
     size: number,
-    { managers = size }: { readonly managers?: number } = {},
+    {
+      managers = size,
+      initFlags,
+    }: { readonly managers?: number; readonly initFlags?: readonly string[] } = {},
   ): Promise<HostSwarm> {
     await using cleanup = new AsyncDisposableStack()
     const swarm = cleanup.use(new HostSwarm(hosts, size))
     await swarm.start()
-    await swarm.form(managers)
+    await swarm.form(managers, initFlags)
     await swarm.loadImage(swarm.node(0))
     cleanup.move()
     return swarm

@@ -41,13 +41,15 @@ interface MachineOptions {
   /** The directory for the daemon's log. */
   readonly directory: string
   readonly program: Program
+  /** Default: a new disk. Its directory must be named `skein-disk-*`, next to those of the others. */
+  readonly disk?: PowerDisk
 }
 
 export class Machine {
   readonly index: number
   readonly name: string
   readonly daemon: Daemon
-  readonly disk = new PowerDisk(DISK_MIB)
+  readonly disk: PowerDisk
   /** The exit statuses of daemons that the test did not kill. */
   readonly exits: (number | NodeJS.Signals)[] = []
   /** A link to the `/proc` entry of the machine's init process. */
@@ -56,7 +58,9 @@ export class Machine {
   readonly #namespace: string
   #state: 'off' | 'no-daemon' | 'paused' | 'up' = 'off'
 
-  constructor(hosts: TestHosts, index: number, { name, directory, program }: MachineOptions) {
+  constructor(hosts: TestHosts, index: number, options: MachineOptions) {
+    const { name, directory, program, disk = new PowerDisk(DISK_MIB) } = options
+    this.disk = disk
     this.index = index
     this.name = name
     this.proc = join(dirname(this.disk.path), 'init')

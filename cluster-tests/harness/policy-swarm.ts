@@ -65,6 +65,13 @@ export function addressIn(namespace: string, family: '-4' | '-6' = '-4'): string
   return at(/inet6? ([^/\s]+)/.exec(text) ?? [], 1)
 }
 
+interface StartOptions {
+  /** Runs before the daemons start. */
+  readonly prepare?: (hosts: TestHosts) => void
+  /** Flags for `swarm init`. */
+  readonly initFlags?: readonly string[]
+}
+
 export class PolicySwarm implements AsyncDisposable {
   readonly hosts: TestHosts
   readonly swarm: HostSwarm
@@ -76,8 +83,7 @@ export class PolicySwarm implements AsyncDisposable {
     this.swarm = swarm
   }
 
-  /** `prepare` runs before the daemons start. */
-  static async start(prepare?: (hosts: TestHosts) => void): Promise<PolicySwarm> {
+  static async start({ prepare, initFlags = [] }: StartOptions = {}): Promise<PolicySwarm> {
     await using cleanup = new AsyncDisposableStack()
     const hosts = cleanup.use(new TestHosts('sknp', '192.0.2', 4))
     prepare?.(hosts)
@@ -90,7 +96,7 @@ export class PolicySwarm implements AsyncDisposable {
     }
     const started = new PolicySwarm(
       hosts,
-      cleanup.use(await HostSwarm.formed(hosts, 2, { managers: 1 })),
+      cleanup.use(await HostSwarm.formed(hosts, 2, { managers: 1, initFlags })),
     )
     await started.#deploy()
     started.#cleanup = cleanup.move()

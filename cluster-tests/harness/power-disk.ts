@@ -22,13 +22,22 @@ export class PowerDisk implements Disposable {
   readonly #directory: string
   #isMounted = false
 
-  /** The backing file is sparse, so it only uses the space that is written. */
-  constructor(sizeMib: number) {
-    this.#directory = mkdtempSync(join(tmpdir(), 'skein-disk-'))
-    this.path = join(this.#directory, 'mounted')
-    mkdirSync(this.path)
-    execFileSync('truncate', ['--size', `${sizeMib}M`, this.#file])
-    execFileSync('mkfs.ext4', ['-q', this.#file])
+  /**
+   * The backing file is sparse, so it only uses the space that is written. If `directory` has the
+   * disk of an earlier run, that disk is mounted as it is.
+   */
+  constructor(
+    sizeMib: number,
+    directory = mkdtempSync(join(tmpdir(), 'skein-disk-')),
+    fileSystem = 'ext4',
+  ) {
+    this.#directory = directory
+    this.path = join(directory, 'mounted')
+    if (!existsSync(this.path)) {
+      mkdirSync(this.path, { recursive: true })
+      execFileSync('truncate', ['--size', `${sizeMib}M`, this.#file])
+      execFileSync(`mkfs.${fileSystem}`, ['-q', this.#file])
+    }
     this.#mount()
   }
 

@@ -132,9 +132,9 @@ export class TestSwarm {
    * Initialises a swarm on the first daemon and joins the others. The first `managers` daemons
    * become managers and the rest become workers.
    */
-  async form(managers: number): Promise<void> {
+  async form(managers: number, initFlags: readonly string[] = []): Promise<void> {
     const first = this.node(0)
-    await skeinOk(first, 'swarm', 'init')
+    await skeinOk(first, 'swarm', 'init', ...initFlags)
     for (const [index, daemon] of this.daemons.entries()) {
       if (index > 0) await this.join(daemon, index < managers ? 'manager' : 'worker')
     }

@@ -87,7 +87,7 @@ testRequiring('root', 'namespaces').serial(
     const without = await measure('leader without a webhook')
     await skeinOk(leader, 'alert', 'add', '--webhook', 'http://127.0.0.1:8065/')
     const { written, sent } = await measure('leader with a webhook')
-    t.is(written, 0)
+    t.true(written <= 8192, 'only the time floor may be written')
     t.true(sent < without.sent * 1.1)
   },
 )

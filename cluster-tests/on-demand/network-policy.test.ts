@@ -51,14 +51,15 @@ function deleteTables(site: PolicySwarm, node: number): void {
 }
 
 kernelTest('the results are the same over the mesh, and without a bridge filter', async (t) => {
-  await using site = await PolicySwarm.start((hosts) => {
+  const prepare = (hosts: TestHosts) => {
     const chain = 'chain in { type filter hook input priority 0; udp dport 4789-4790 drop; };'
     const unfilter = 'for f in /proc/sys/net/bridge/*-ip*tables; do [ ! -e $f ] || echo 0 >$f; done'
     for (const node of [0, 1]) {
       hosts.run(node, 'nft', `table ip blocked { ${chain} }`)
       hosts.run(node, 'sh', '-c', unfilter)
     }
-  })
+  }
+  await using site = await PolicySwarm.start({ prepare })
   await site.untilAllAllowed(60_000)
   await site.apply(DOCUMENTED_POLICY)
   await site.untilTables(2)
@@ -178,7 +179,9 @@ kernelTest(
 )
 
 kernelTest("a reused address is refused although the destination's node is behind", async (t) => {
-  await using site = await PolicySwarm.start()
+  // Addresses are assigned in rotation, so a small subnet soon reuses one.
+  const initFlags = ['--default-addr-pool', '10.77.0.0/16', '--default-addr-pool-mask-length', '28']
+  await using site = await PolicySwarm.start({ initFlags })
   const manager = site.swarm.node(0)
   await site.untilAllAllowed()
   await site.apply(DOCUMENTED_POLICY)
@@ -190,12 +193,17 @@ kernelTest("a reused address is refused although the destination's node is behin
   await until('the task to be deleted', async () => {
     return (await site.swarm.tasks(manager)).every((task) => namespaceOf(task) !== client)
   })
-  // A new leader starts again at the lowest free address.
-  await manager.restart()
-  await site.swarm.leader([manager])
-  await site.create('heir', { node: 0 })
-  const heir = await site.namespace('heir', 0)
-  t.is(addressIn(heir), address)
+  const heir = await until(
+    `a new task to get ${address}`,
+    async () => {
+      await site.create('heir', { node: 0 })
+      const namespace = await site.namespace('heir', 0)
+      if (addressIn(namespace) === address) return namespace
+      await skeinOk(manager, 'service', 'rm', 'heir')
+      return false
+    },
+    120_000,
+  )
   t.is(await attempt([heir, ...destination]), 'refused')
   const metrics = await scrape(manager)
   t.is(metrics.value('skein_network_policy_dropped_packets_total', { rule: 'data' }), 1)

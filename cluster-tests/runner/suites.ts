@@ -109,6 +109,12 @@ export const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
     command: 'npm run chaos -- --leaks',
   },
   {
+    name: 'years',
+    minutes: 100,
+    summary: 'two small machines survive 260 weeks of updates, power cuts and wrong clocks',
+    command: 'npm run years',
+  },
+  {
     name: 'raft',
     minutes: 3,
     summary: 'Raft groups keep their guarantees under simulated faults',

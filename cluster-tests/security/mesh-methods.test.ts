@@ -19,7 +19,7 @@ const CHUNK_EXCHANGE = ['chunks', 'has', 'layer', 'layerIndex', 'locate', 'turn'
 
 /** Before you add a method here, consider what a compromised worker could do with it. */
 const OPEN_TO_WORKERS = Object.entries({
-  cluster: ['certificate', 'leave', 'outage', 'stepDown', 'stop'],
+  cluster: ['certificate', 'leave', 'outage', 'stepDown', 'stop', 'twins'],
   floating: ['ports', 'states'],
   identity: ['jwt', 'x509'],
   image: [

@@ -116,6 +116,19 @@ test('a failed version is rolled back as a whole, and is not tried again', async
   t.regex(await office.succeed(site, 'bundle ls'), /shop .*stable\/ +failed/)
 })
 
+test('the images of a channel are marked as replaceable', (t) => {
+  const path = join(site.dataDirectory, 'images/images.json')
+  const { images, sources } = JSON.parse(readFileSync(path, 'utf8')) as {
+    images: string[]
+    sources: string[][]
+  }
+  t.true(images.length > 0)
+  t.deepEqual(
+    new Map(sources as [string, string][]),
+    new Map(images.map((digest) => [digest, 'channel'])),
+  )
+})
+
 test('an oversized or tampered file changes nothing, and does not block its version', async (t) => {
   const before = await stackState(site)
   const follow = `bundle follow ${server.origin}/stable`

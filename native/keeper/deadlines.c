@@ -1,7 +1,7 @@
 /*
- * Kills tasks whose deadline has passed, whatever state the daemon is in. Deadlines are absolute
- * times on CLOCK_BOOTTIME, so they count suspended time, and a message that arrives late cannot
- * postpone one.
+ * Kills tasks whose deadline has passed, and resumes those whose pause has expired, whatever state
+ * the daemon is in. Deadlines are absolute times on CLOCK_BOOTTIME, so they count suspended time,
+ * and a message that arrives late cannot postpone one.
  *
  * The keeper signals a task's main process. In a container that is the init process of a PID
  * namespace, so the kernel kills all the others. Nothing here touches a disk, which could block.
@@ -24,12 +24,14 @@
 /* Fields of /proc/PID/stat, numbered as in proc(5). */
 #define THREADS_FIELD 20
 #define START_TIME_FIELD 22
+#define THAW_WORDS_MAX 64
 
 struct deadline {
   struct deadline *next;
   int pid;
   long long start_time;
   int64_t due_ms;
+  char *how_to_thaw; /* NULL if the task must be killed; otherwise it follows the ID */
   char id[];
 };
 
@@ -55,6 +57,13 @@ enum presence process_presence(int pid, long long start_time) {
   return is_zombie && stat_field(stat, THREADS_FIELD) <= 1 ? PROCESS_GONE : PROCESS_RUNNING;
 }
 
+static void write_text(const char *path, const char *text) {
+  int fd = open(path, O_WRONLY | O_CLOEXEC);
+  if (fd < 0) return;
+  (void)!write(fd, text, strlen(text));
+  close(fd);
+}
+
 /* With cgroup v1, a paused process does not die until its group is thawed. */
 static void thaw(const struct deadline *task) {
   char path[PATH_MAX], groups[8192];
@@ -68,10 +77,21 @@ static void thaw(const struct deadline *task) {
   if (id == NULL) return; /* the group is not the task's own */
   int length = (int)(id - group + strlen(task->id));
   snprintf(path, sizeof path, "/sys/fs/cgroup/freezer%.*s/freezer.state", length, group);
-  int fd = open(path, O_WRONLY | O_CLOEXEC);
-  if (fd < 0) return;
-  (void)!write(fd, "THAWED", strlen("THAWED"));
-  close(fd);
+  write_text(path, "THAWED");
+}
+
+/* A sandbox is not paused by a freezer, so its runtime has to resume it. */
+static void end_pause(char *how) {
+  char *words[THAW_WORDS_MAX + 1] = {0};
+  int count = 0;
+  while (how != NULL && count < THAW_WORDS_MAX) words[count++] = strsep(&how, "\t");
+  if (count == 3 && strcmp(words[0], "write") == 0) write_text(words[1], words[2]);
+  if (count < 2 || strcmp(words[0], "run") != 0) return;
+  signal(SIGCHLD, SIG_IGN); /* the keeper never waits for a child */
+  if (fork() != 0) return;
+  signal(SIGCHLD, SIG_DFL);
+  execv(words[1], words + 1);
+  _exit(127);
 }
 
 /* Signals through a descriptor of /proc/PID (Linux 5.1), which cannot reach a reused PID. */
@@ -98,6 +118,13 @@ static bool kill_task(const struct deadline *task) {
   }
   if (process >= 0) close(process);
   return presence != PROCESS_GONE;
+}
+
+/* Returns whether it has to be called again. */
+static bool expire(const struct deadline *task) {
+  if (task->how_to_thaw == NULL) return kill_task(task);
+  end_pause(task->how_to_thaw);
+  return false;
 }
 
 /*
@@ -132,14 +159,14 @@ static bool enforce(struct deadline *task, const void *context) {
   int64_t now = *(const int64_t *)context;
   if (task->due_ms > now) return true;
   task->due_ms = now + KILL_AGAIN_MS;
-  return kill_task(task);
+  return expire(task);
 }
 
 static bool is_another(struct deadline *task, const void *id) { return strcmp(task->id, id) != 0; }
 
 static bool may_be_running(struct deadline *task, const void *context) {
   (void)context;
-  return process_presence(task->pid, task->start_time) != PROCESS_GONE;
+  return task->how_to_thaw != NULL || process_presence(task->pid, task->start_time) != PROCESS_GONE;
 }
 
 static void on_timer(struct watch *watch, bool is_due) {
@@ -150,19 +177,29 @@ static void on_timer(struct watch *watch, bool is_due) {
   schedule(); /* which also resets the expired timer */
 }
 
-/* Asks the kernel not to choose the keeper when memory runs out. Only root may do so. */
-static void avoid_oom_killer(void) {
-  int fd = open("/proc/self/oom_score_adj", O_WRONLY | O_CLOEXEC);
-  if (fd < 0) return;
-  (void)!write(fd, "-1000", strlen("-1000"));
-  close(fd);
-}
-
 int deadlines_open(void) {
   /* The timeout of poll(2) would not count suspended time. */
   timer = timerfd_create(CLOCK_BOOTTIME, TFD_CLOEXEC | TFD_NONBLOCK);
   if (timer < 0) return -errno;
   return watch_begin(POOL_DAEMON, timer, on_timer, NULL) == NULL ? -EMFILE : 0;
+}
+
+/* Replaces the deadline that has this ID. Returns 0 or a negative errno. */
+static int add(const char *id, struct deadline fields, const char *how_to_thaw) {
+  size_t id_bytes = strlen(id) + 1;
+  struct deadline *task = malloc(sizeof *task + id_bytes + (how_to_thaw == NULL ? 0 : strlen(how_to_thaw) + 1));
+  if (task == NULL) return -ENOMEM;
+  /* Ask the kernel not to choose the keeper when memory runs out. Only root may do so. */
+  if (deadlines == NULL) write_text("/proc/self/oom_score_adj", "-1000");
+  remove_unless(is_another, id);
+  *task = fields;
+  task->next = deadlines;
+  if (task->due_ms < 1) task->due_ms = 1; /* a time of zero would switch the timer off */
+  strcpy(task->id, id);
+  if (how_to_thaw != NULL) task->how_to_thaw = strcpy(task->id + id_bytes, how_to_thaw);
+  deadlines = task;
+  schedule();
+  return 0;
 }
 
 int deadline_set(const char *arguments) {
@@ -172,16 +209,15 @@ int deadline_set(const char *arguments) {
   if (sscanf(arguments, "%64s %d %lld %lld", id, &pid, &start_time, &due_ms) != 4 || pid <= 1) return -EINVAL;
   if (process_presence(pid, start_time) != PROCESS_RUNNING) return -ESRCH;
   if (kill(pid, 0) < 0) return -errno;
-  struct deadline *task = malloc(sizeof *task + strlen(id) + 1);
-  if (task == NULL) return -ENOMEM;
-  if (deadlines == NULL) avoid_oom_killer();
-  remove_unless(is_another, id);
-  /* A time of zero would switch the timer off. */
-  *task = (struct deadline){.next = deadlines, .pid = pid, .start_time = start_time, .due_ms = due_ms < 1 ? 1 : due_ms};
-  strcpy(task->id, id);
-  deadlines = task;
-  schedule();
-  return 0;
+  return add(id, (struct deadline){.pid = pid, .start_time = start_time, .due_ms = due_ms}, NULL);
+}
+
+void deadline_set_thaw(const char *arguments) {
+  char id[81];
+  long long due_ms;
+  const char *tab = strchr(arguments, '\t');
+  if (tab != NULL && sscanf(arguments, "%80s %lld", id, &due_ms) == 2)
+    add(id, (struct deadline){.due_ms = due_ms}, tab + 1);
 }
 
 void deadline_clear(const char *id) {
@@ -196,5 +232,5 @@ bool deadlines_pending(void) {
 }
 
 void deadlines_expire(void) {
-  for (const struct deadline *task = deadlines; task != NULL; task = task->next) kill_task(task);
+  for (const struct deadline *task = deadlines; task != NULL; task = task->next) expire(task);
 }

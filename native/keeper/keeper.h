@@ -9,7 +9,7 @@
  *   names.c      answers DNS queries as src/network/dns/responder.ts does
  *   forward.c    forwards queries for names outside the swarm
  *   reject.c     the error for API clients while the daemon is down
- *   deadlines.c  kills tasks whose deadline has passed
+ *   deadlines.c  kills or resumes tasks whose deadline has passed
  *   witness.c    confirms to a standby that a task is still running
  *   init.c       a second use of the same file: the init process of a container
  */
@@ -25,7 +25,7 @@
  * A daemon replaces a keeper with a lower version. Raise it with every fix that running keepers need, here and
  * in src/host/keeper/keeper-connection.ts. The keeper of release 0.2.0 reports none and counts as 1.
  */
-#define KEEPER_VERSION "5"
+#define KEEPER_VERSION "6"
 
 /* Size limits of a DNS message over UDP: RFC 1035's, and the customary one with RFC 6891. */
 #define DATAGRAM_BYTES 512
@@ -152,10 +152,12 @@ enum presence process_presence(int pid, long long start_time);
 int deadlines_open(void);
 /* Takes the arguments of the `deadline` command (link.c). Returns 0 or a negative errno. */
 int deadline_set(const char *arguments);
+/* Takes the arguments of the `thaw` command. */
+void deadline_set_thaw(const char *arguments);
 void deadline_clear(const char *id);
 /* Whether a task that has a deadline is still running. */
 bool deadlines_pending(void);
-/* Kills every task that has a deadline. The keeper must call this before it exits. */
+/* Kills or resumes every task that has a deadline. The keeper must call this before it exits. */
 void deadlines_expire(void);
 
 /* ---- witness.c ---- */

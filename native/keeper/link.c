@@ -12,7 +12,9 @@
  *   names daemon | names keeper   selects which process answers DNS queries
  *   deadline ID PID START MS      kills a task's process at MS on CLOCK_BOOTTIME, replacing the
  *                                 task's previous deadline; replies `ok` or `error ERRNO`
- *   forget ID                     removes the deadline of a task that has ended
+ *   thaw ID MS HOW…               resumes a paused task at MS, replacing the deadline with this ID.
+ *                                 Each word of HOW follows a tab: `write FILE TEXT` or `run COMMAND…`
+ *   forget ID                     removes a deadline
  *   witness PORT ADDRESS… TASK…   answers standbys on these addresses, for these tasks only. Each
  *                                 task follows a tab, as `PAIR PID START [FREEZER-FILE]`
  *   end                           kills the tasks that have a deadline, and stops the keeper
@@ -23,7 +25,7 @@
  * list, which a previous daemon has left behind.
  *
  * Deadlines exist since version 4. START is the start time of the process, in clock ticks.
- * `witness` exists since version 5.
+ * `witness` exists since version 5, and `thaw` since version 6.
  *
  * A keeper may be older than its daemon, so commands never change their meaning, and unknown ones
  * are ignored.
@@ -115,6 +117,7 @@ static void run_command(struct watch *watch, char *line) {
     int held = hold(line + 7);
     answer(watch->fd, held, held);
   } else if (strncmp(line, "deadline ", 9) == 0) answer(watch->fd, deadline_set(line + 9), -1);
+  else if (strncmp(line, "thaw ", 5) == 0) deadline_set_thaw(line + 5);
   else if (strncmp(line, "forget ", 7) == 0) deadline_clear(line + 7);
   else if (strncmp(line, "witness ", 8) == 0) witness_set(line + 8);
   else if (strncmp(line, "drop ", 5) == 0) drop(line + 5);

@@ -226,6 +226,31 @@ taskTest('a stale copy of the store does not cause a task to be removed', async 
   )
 })
 
+taskTest('a task is restarted although a stale store has not let it start yet', async (t) => {
+  const fixture = await suite.createFixture(t)
+  const ContainerSpec = { Image: 'busybox:1', Command: ['sleep', '600'], StopGracePeriod: 3e8 }
+  const id = await fixture.cluster.assign(
+    suite.nodeId,
+    { ContainerSpec, RestartPolicy: RESTART_IMMEDIATELY },
+    { address: suite.nextAddress(), desiredState: 'ready' },
+  )
+  await fixture.cluster.untilState(id, 'ready')
+  const staleCluster = new TestCluster()
+  staleCluster.store.load(fixture.cluster.store.image())
+  await fixture.cluster.setDesiredState(id, 'running')
+  const { container } = (await fixture.cluster.untilState(id, 'running')).status
+  assert(container?.pid !== undefined, 'a running task has a process')
+  await fixture.agent.stop()
+  process.kill(container.pid, 'SIGKILL')
+
+  staleCluster.partitioned = true
+  const { agent } = await suite.createFixture(t, staleCluster, fixture.dataDirectory)
+  const successor = () => agent.tasks().find((task) => task.id === successorTaskId(id))
+  await until('the successor to run', () => successor()?.status.state === 'running')
+  t.is(staleCluster.task(id).desiredState, 'ready')
+  staleCluster.partitioned = false
+})
+
 for (const kind of ['auto', 'process'] as const) {
   taskTest(`a task survives SIGKILL of the daemon and is adopted (${kind})`, async (t) => {
     const dataDirectory = await mkdtemp(join(suite.base, 'killed-'))

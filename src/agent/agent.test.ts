@@ -2,11 +2,14 @@
 import { existsSync, readdirSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
+import { mock } from 'node:test'
+import { at, defined } from '../base/assert.ts'
 import { until } from '../base/testing/until.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import { systemRandom } from '../base/random.ts'
 import { successorTaskId } from '../store/specs/restart-policy.ts'
 import { networkNamespacePath } from '../runtime/bridge-task-networks.ts'
+import { TaskRunner } from './task-runner.ts'
 import {
   AgentSuite,
   RESTART_IMMEDIATELY,
@@ -30,6 +33,31 @@ taskTest('an assigned task is run, and its status identifies its container', asy
   await until('the log', async () => (await readLogLines(fixture, id)).includes('hello'))
   const [line] = (await collect(fixture.agent.readLogs(id))).flat()
   t.regex(line?.time ?? '', /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}/)
+})
+
+taskTest('a task whose supervision has crashed is a failure of the node', async (t) => {
+  const fixture = await suite.createFixture(t)
+  const run = mock.method(TaskRunner.prototype, 'run', () => Promise.reject(new TypeError('bug')))
+  t.teardown(() => run.mock.restore())
+  await fixture.run({ script: 'sleep 600' })
+  await until('the failure', () => suite.limitations.get('agent') !== undefined)
+  t.like(suite.limitations.get('agent'), { message: 'tasks are no longer supervised' })
+  await fixture.agent.stop()
+  t.is(suite.limitations.get('agent'), undefined)
+})
+
+taskTest('the clean-up of a finished task is repeated until it succeeds', async (t) => {
+  const fixture = await suite.createFixture(t)
+  const id = await fixture.run({ script: 'sleep 600', RestartPolicy: NEVER })
+  const { status } = await fixture.cluster.untilState(id, 'running')
+  const release = mock.method(at(suite.executors, 0), 'release')
+  t.teardown(() => release.mock.restore())
+  for (const call of [0, 1])
+    release.mock.mockImplementationOnce(() => Promise.reject(new Error('busy')), call)
+  process.kill(defined(status.container?.pid, 'the PID'), 'SIGKILL')
+  await fixture.cluster.untilState(id, 'failed')
+  await until('the third attempt', () => release.mock.callCount() >= 3)
+  await t.notThrowsAsync(at(release.mock.calls, 2).result ?? Promise.reject(new Error('no result')))
 })
 
 taskTest('a task completes on exit code 0 and fails otherwise', async (t) => {

@@ -14,6 +14,7 @@ import { SwarmError } from '../base/errors.ts'
 import { Listeners } from '../base/listeners.ts'
 import { Semaphore } from '../base/semaphore.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
+import { failureOf } from '../store/tables/node-limitations.ts'
 import { compareTaskStates, isTerminal, type Task } from '../store/tables/tasks.ts'
 import type { StopOptions } from '../runtime/standalone-container.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
@@ -40,6 +41,7 @@ import { untilSlotFree } from './handover-wait.ts'
 import { shouldLeaveFullDisk } from './disk-wait.ts'
 import { NodeGate } from './node-gate.ts'
 import type { LocalControls, PartnerSupport } from './standby/interfaces.ts'
+import { cleanUp, type CleanUpComponents } from '../host/clean-ups.ts'
 
 /**
  * Number of containers that are created concurrently, and of those that are started. A higher limit
@@ -47,7 +49,7 @@ import type { LocalControls, PartnerSupport } from './standby/interfaces.ts'
  */
 export const START_CONCURRENCY_DEFAULT = 8
 
-interface AgentComponents extends BaseComponents, PlannerComponents {
+interface AgentComponents extends BaseComponents, CleanUpComponents, PlannerComponents {
   readonly proposer: Proposer
   /** Omit this if no load balancer routes connections to tasks. */
   readonly balancers?: Balancers
@@ -61,6 +63,7 @@ interface AgentComponents extends BaseComponents, PlannerComponents {
   readonly isCutOff?: RunnerComponents['isCutOff']
   readonly observe?: RunnerComponents['observe']
   readonly disk?: RunnerComponents['disk']
+  readonly limitations?: RunnerComponents['limitations']
   readonly taskHooks?: readonly TaskHook[]
 }
 
@@ -96,6 +99,8 @@ export class Agent {
    * the store.
    */
   readonly #runners = new Map<string, TrackedRunner>()
+  /** The loops that an error has ended, by name or task ID. */
+  readonly #failedLoops = new Set<string>()
   readonly #activeLoops = new Set<Promise<void>>()
   readonly #listeners = new Listeners()
   /** Calls `listener` whenever the result of `tasks` changes. */
@@ -154,6 +159,7 @@ export class Agent {
       checkHostPorts: components.checkHostPorts,
       observe: components.observe,
       disk: components.disk,
+      limitations: components.limitations,
       waitsForDisk: ({ origin, task }) => origin === 'local' || !shouldLeaveFullDisk(store, task),
       signal: this.#stopping.signal,
       plan: withHooks(components.taskHooks, (record, { signal }) =>
@@ -186,8 +192,8 @@ export class Agent {
       onRestored: () => this.#resync(),
     })
     this.#resync()
-    void this.#track(this.#reporter.run(this.#stopping.signal))
-    void this.#track(this.#successors.report(records, this.#stopping.signal))
+    void this.#track('states', this.#reporter.run(this.#stopping.signal))
+    void this.#track('restarts', this.#successors.report(records, this.#stopping.signal))
   }
 
   /** Lets the standbys take over with the latest data. Call it when the machine shuts down. */
@@ -201,6 +207,7 @@ export class Agent {
     this.#stopping.abort(new SwarmError('SHUTTING_DOWN', 'agent: stopping'))
     await this.#gate.close()
     while (this.#activeLoops.size > 0) await Promise.all(this.#activeLoops)
+    for (const name of this.#failedLoops) this.#setFailed(name, false)
   }
 
   /** Stops every task and removes all traces of them. Called when the node leaves its swarm. */
@@ -288,12 +295,14 @@ export class Agent {
 
   #onRemoved(taskId: string): void {
     this.#reporter.forget(taskId)
+    this.#setFailed(taskId, false)
     this.#runners.get(taskId)?.runner.remove()
   }
 
   #launch(record: TaskRecord): void {
     const runner = new TaskRunner(record, this.#runnerComponents)
     const finished = this.#track(
+      runner.id,
       runner.run().finally(() => {
         // The tasks of a stopped agent keep running, and the network must not drop them.
         if (this.#stopping.signal.aborted) return
@@ -301,19 +310,30 @@ export class Agent {
         this.#contracts.onTaskRemoved()
         this.#notify()
       }),
+      () => !isTerminal(this.#components.store.get('tasks', runner.id)?.status.state ?? 'shutdown'),
     )
     this.#runners.set(runner.id, { runner, finished })
   }
 
-  /** Tracks a loop's promise until it settles. A failure is logged and does not stop the agent. */
-  #track(loop: Promise<void>): Promise<void> {
+  /** Tracks a loop's promise until it settles. A failure is reported, and the agent continues. */
+  #track(name: string, loop: Promise<void>, isNeeded = () => true): Promise<void> {
+    this.#setFailed(name, false)
     const tracked = loop
       .catch((error: unknown) => {
         this.#components.log.error({ err: error }, 'an agent loop failed')
+        this.#setFailed(name, isNeeded())
       })
       .finally(() => this.#activeLoops.delete(tracked))
     this.#activeLoops.add(tracked)
     return tracked
+  }
+
+  #setFailed(name: string, hasFailed: boolean): void {
+    if (hasFailed) this.#failedLoops.add(name)
+    else if (!this.#failedLoops.delete(name)) return
+    const causes = this.#failedLoops.size > 0 ? ['tasks are no longer supervised'] : []
+    const advice = "restart the daemon; its log has the error under 'an agent loop failed'"
+    this.#components.limitations?.set('agent', failureOf(causes, { advice }))
   }
 
   #notify(): void {
@@ -340,13 +360,12 @@ export class Agent {
   /** Removes a task directory whose record is corrupt, along with anything that runs in it. */
   async #removeUnreadable(id: string): Promise<void> {
     this.#components.log.warn({ task: id }, 'a task directory has no readable record')
-    // If the store has the task, it is adopted using the store's record.
-    if (this.#components.store.get('tasks', id) !== undefined) return
-    try {
-      await this.#components.runtimes.remove(this.#directories.path(id))
-    } catch (error) {
-      this.#components.log.error({ task: id, err: error }, 'cannot remove a task directory')
-    }
+    const path = this.#directories.path(id)
+    await cleanUp(this.#components, path, async () => {
+      // If the store has the task, it is adopted using the store's record.
+      if (this.#components.store.get('tasks', id) === undefined)
+        await this.#components.runtimes.remove(path)
+    })
   }
 }
 

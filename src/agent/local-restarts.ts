@@ -16,6 +16,7 @@ import { Listeners } from '../base/listeners.ts'
 import { nextChange } from '../base/wait-until.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { Features } from '../store/features.ts'
+import type { Service } from '../store/tables/services.ts'
 import { isTerminal, type Task, type TaskStatus } from '../store/tables/tasks.ts'
 import {
   restartDelayNs,
@@ -24,6 +25,13 @@ import {
   successorTaskId,
   shouldRestart,
 } from '../store/specs/restart-policy.ts'
+import {
+  RESTART_BACKOFF_MAX_MS,
+  backoffMessage,
+  hasOwnDelay,
+  restartBackoffMs,
+} from '../store/specs/restart-backoff.ts'
+import { NS_PER_MS } from '../base/numbers.ts'
 import type { Proposer, RestartTaskAction } from '../store/transactions/transaction.ts'
 import { observe, truncateStatus } from './observations.ts'
 import { pause } from '../base/deadline.ts'
@@ -40,6 +48,7 @@ export const CRASH_LOOP_DELAY_NS = 1_000_000_000
  * exit.
  */
 export const ATTEMPTS_BEFORE_THROTTLING = 3
+const BACKOFF = { freeFailures: 3, minMs: 30_000, maxMs: RESTART_BACKOFF_MAX_MS }
 
 /**
  * Maximum number of unreported successors of one task. It matches the number of finished tasks that
@@ -71,14 +80,19 @@ export function restartsLocally({ task, status }: EndedTask): boolean {
 /** Builds the record of a finished task's successor. */
 export function successorRecord(
   ended: EndedTask & { readonly record: TaskRecord },
-  context: { readonly clock: Clock; readonly seenIndex: number; readonly features: Features },
+  context: {
+    readonly clock: Clock
+    readonly seenIndex: number
+    readonly features: Features
+    readonly service?: Service | undefined
+  },
 ): TaskRecord {
   const { task, status } = ended
-  const policyNs = restartDelayNs(task.spec.RestartPolicy)
-  const isShortLived = ended.ranMs !== undefined && ended.ranMs < RAPID_EXIT_MS
-  const isCrashLooping = isShortLived && task.attempt >= ATTEMPTS_BEFORE_THROTTLING
-  const delayNs = Math.max(policyNs, isCrashLooping ? CRASH_LOOP_DELAY_NS : 0)
-  const accepted = observe(context.clock, 'accepted', { message: 'restarted by its node' })
+  const delay = restartDelay(ended, context.service)
+  const message = delay.isBackoff
+    ? backoffMessage(delay.delayNs / NS_PER_MS)
+    : 'restarted by its node'
+  const accepted = observe(context.clock, 'accepted', { message })
   const { networking, imageStopSignal, imageDigest } = ended.record
   return {
     task: { ...buildSuccessor({ ...task, status }, accepted, context.features), meta: task.meta },
@@ -86,11 +100,25 @@ export function successorRecord(
     seenIndex: context.seenIndex,
     status: accepted,
     predecessorStatus: status,
-    delayNs,
-    isDelayedFirst: ended.ranMs === 0,
+    ...delay,
+    // During a long wait, a container would only hold memory and get out of date.
+    isDelayedFirst: ended.ranMs === 0 || delay.isBackoff,
     ...withoutUndefined({ networking, imageStopSignal, imageDigest }),
     ...(ended.record.isHeld === true && { isHeld: true }),
   }
+}
+
+function restartDelay(ended: EndedTask & { readonly record: TaskRecord }, service?: Service) {
+  const { task, record, ranMs = Infinity } = ended
+  const policy = task.spec.RestartPolicy
+  const isCrashLooping = ranMs < RAPID_EXIT_MS && task.attempt >= ATTEMPTS_BEFORE_THROTTLING
+  const usualNs = Math.max(restartDelayNs(policy), isCrashLooping ? CRASH_LOOP_DELAY_NS : 0)
+  const hasRunWell = ranMs >= BACKOFF.maxMs || isInterrupted(ended)
+  // Setting a delay that equals the default replaces no task, so only the service shows it.
+  const isFixed = service !== undefined && hasOwnDelay(service.spec.TaskTemplate)
+  const failures = hasRunWell || isFixed ? 0 : (record.failures ?? 0) + 1
+  const backoffNs = Math.round(restartBackoffMs(task.spec, failures, BACKOFF) - ranMs) * NS_PER_MS
+  return { failures, delayNs: Math.max(usualNs, backoffNs), isBackoff: backoffNs > usualNs }
 }
 
 /**

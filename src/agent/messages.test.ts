@@ -2,7 +2,7 @@ import { appendFile, mkdtemp, rename, rm, truncate, writeFile } from 'node:fs/pr
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import { restartDelayMs } from '../containers/standalone/restart-rule.ts'
+import { remainingDelayMs, restartDelayMs } from '../containers/standalone/restart-rule.ts'
 import { systemClock } from '../base/clock.ts'
 import { commandLine, mergeEnvironment } from '../runtime/shared/command-line.ts'
 import {
@@ -12,7 +12,6 @@ import {
   identifyProcess,
 } from '../host/process-identity.ts'
 import { formatProbeError } from '../runtime/shared/probe-run.ts'
-import { parseNameservers } from './nameservers.ts'
 import { gatewayOf, subnetOf } from '../base/ipv4.ts'
 import { signalNumber } from '../formats/signals.ts'
 import { Semaphore } from '../base/semaphore.ts'
@@ -126,12 +125,6 @@ test('signals are parsed in Docker’s notation', (t) => {
   t.throws(() => signalNumber('SIGNONE'), { code: 'INVALID_ARGUMENT' })
   t.throws(() => signalNumber('SIGRTMIN+99'), { code: 'INVALID_ARGUMENT' })
   t.throws(() => signalNumber('65'), { code: 'INVALID_ARGUMENT' })
-})
-
-test('containers get the host’s name servers, except those on loopback', (t) => {
-  const text =
-    'nameserver 127.0.0.53\n# nameserver 9.9.9.9\n nameserver 192.0.2.1\nnameserver ::1\n'
-  t.deepEqual(parseNameservers(text), ['192.0.2.1'])
 })
 
 test('subnets and gateways are computed from CIDR notation', (t) => {
@@ -280,8 +273,11 @@ test('a container’s restart delay grows, and is reset once it has run for a wh
   const ended = { exitCode: 0, ranMs: 5, restartCount: 0, delayMs: 0 }
   t.is(restartDelayMs(always, ended), 100)
   t.is(restartDelayMs(always, { ...ended, delayMs: 400 }), 800)
-  t.is(restartDelayMs(always, { ...ended, delayMs: 50_000 }), 60_000)
-  t.is(restartDelayMs(always, { ...ended, delayMs: 50_000, ranMs: 10_000 }), 100)
+  t.is(restartDelayMs(always, { ...ended, delayMs: 100_000 }), 115_000)
+  t.is(restartDelayMs(always, { ...ended, delayMs: 50_000, ranMs: 10_000 }), 100_000)
+  t.is(restartDelayMs(always, { ...ended, delayMs: 50_000, ranMs: 120_000 }), 100)
+  t.is(remainingDelayMs(100_000, 10_000), 90_000)
+  t.is(remainingDelayMs(800, 10_000), 100)
   const onFailure = { name: 'on-failure', attemptsMax: 2 } as const
   t.is(restartDelayMs(onFailure, ended), undefined)
   t.is(restartDelayMs(onFailure, { ...ended, exitCode: 1, restartCount: 1 }), 100)

@@ -28,6 +28,8 @@ const MESSAGES: Readonly<Partial<Record<TaskState, string>>> = {
 /** The error of a task that was interrupted because its node went down. */
 const NODE_DOWN_ERROR = 'task: its node was restarted or switched off'
 
+const EVICTED_ERROR = 'stopped because the node ran out of memory and this task had grown most'
+
 /** Builds a status with the current time. */
 export function observe(
   clock: Clock,
@@ -57,7 +59,8 @@ export function observeExit(clock: Clock, exit: TaskExit, last: TaskStatus): Tas
 function formatExitError(exit: TaskExit, healthError: string | undefined): string {
   if (exit.exitCode === undefined) return 'task: ended unobserved (exit code unknown)'
   if (exit.exitCode === 0) return `task: ${healthError}`
-  const causes = [healthError, exit.outOfMemory ? 'out of memory' : undefined]
+  const memoryError = exit.isEvicted === true ? EVICTED_ERROR : 'out of memory'
+  const causes = [healthError, exit.outOfMemory ? memoryError : undefined]
   const suffix = causes.filter((cause) => cause !== undefined).map((cause) => `: ${cause}`)
   return `task: non-zero exit (${exit.exitCode})${suffix.join('')}`
 }

@@ -8,7 +8,8 @@ import { LATEST_FORMAT } from '../store/format.ts'
 import { featuresAt } from '../store/features.ts'
 import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import { initialRestarts, successorTaskId } from '../store/specs/restart-policy.ts'
-import type { RestartPolicy } from '../store/specs/spec.ts'
+import { STACK_LABEL, type RestartPolicy, type TaskSpec } from '../store/specs/spec.ts'
+import type { Service } from '../store/tables/services.ts'
 import { FIXTURE_TIME, taskDraft, taskSpec } from '../store/testing/fixtures.ts'
 import type { Action, ProposeOptions } from '../store/transactions/transaction.ts'
 import {
@@ -264,6 +265,74 @@ test('a crash loop is slowed down, a single crash is not', (t) => {
     buildSuccessorRecord({}, 0).isDelayedFirst,
     'after a task that never ran, the delay comes before preparing',
   )
+})
+
+/** Lets a slot's tasks fail after these times, and returns the successors. */
+function failRepeatedly(policy: RestartPolicy, runsMs: readonly number[]): TaskRecord[] {
+  const context = { clock: systemClock, seenIndex: 5, features: featuresAt(LATEST_FORMAT) }
+  const failed = status('failed')
+  let record: TaskRecord = {
+    task: buildTask(policy),
+    origin: 'store',
+    seenIndex: 1,
+    status: failed,
+  }
+  return runsMs.map((ranMs) => {
+    record = successorRecord({ record, task: record.task, status: failed, ranMs }, context)
+    return record
+  })
+}
+
+function delaysInSeconds(policy: RestartPolicy, runsMs: readonly number[]): number[] {
+  return failRepeatedly(policy, runsMs).map(({ delayNs = 0 }) => Math.round(delayNs / 1e9))
+}
+
+const SEVEN_CRASHES = Array<number>(7).fill(10)
+
+test('the default delay grows after three crashes, until a task has run well', (t) => {
+  t.deepEqual(
+    delaysInSeconds({}, [...SEVEN_CRASHES, 120_000, 10]),
+    [5, 5, 5, 30, 60, 115, 115, 5, 5],
+  )
+  t.like(failRepeatedly({}, SEVEN_CRASHES).at(-1), {
+    isDelayedFirst: true,
+    status: { message: 'waiting 115 s to restart, because it keeps failing' },
+  })
+})
+
+test('the time that a task ran counts towards its backoff', (t) => {
+  t.deepEqual(delaysInSeconds({}, Array<number>(7).fill(40_000)), [5, 5, 5, 5, 20, 75, 75])
+})
+
+test('a delay that the user has set never grows, unlike one that Docker’s CLI fills in', (t) => {
+  const last = (policy: RestartPolicy) => delaysInSeconds(policy, SEVEN_CRASHES).at(-1)
+  t.is(last({ Delay: 5e9 }), 5)
+  t.is(last({ Condition: 'any', Delay: 2e9, MaxAttempts: 0 }), 2)
+  t.is(last({ Delay: 600e9 }), 600)
+  t.is(last({ Condition: 'on-failure', Delay: 5e9, MaxAttempts: 0 }), 115)
+})
+
+test('a delay of 5 s is obeyed if a stack file or a later update has set it', (t) => {
+  const record = failRepeatedly({}, SEVEN_CRASHES).at(-1) as TaskRecord
+  const delayNs = (spec: TaskSpec, TaskTemplate: TaskSpec) => {
+    const ended = { record, task: { ...record.task, spec }, status: status('failed'), ranMs: 0 }
+    const service = { spec: { TaskTemplate } } as Service
+    const features = featuresAt(LATEST_FORMAT)
+    return successorRecord(ended, { clock: systemClock, seenIndex: 5, features, service }).delayNs
+  }
+  const { spec } = record.task
+  const inStack = {
+    ContainerSpec: { Image: 'app', Labels: { [STACK_LABEL]: 'shop' } },
+    RestartPolicy: { Delay: 5e9, MaxAttempts: 0 },
+  }
+  t.is(delayNs(spec, spec), 115e9)
+  t.is(delayNs(spec, { ...spec, RestartPolicy: { Delay: 5e9 } }), 5e9)
+  t.is(delayNs(inStack, inStack), 5e9)
+})
+
+test('a backoff does not push the attempts of a policy out of its window', (t) => {
+  const policy = { MaxAttempts: 6, Window: 60e9 }
+  t.deepEqual(delaysInSeconds(policy, SEVEN_CRASHES), [5, 5, 5, 5, 5, 5, 30])
 })
 
 test('one rejected restart in a batch does not affect the others', async (t) => {

@@ -8,6 +8,7 @@ import type { RunObserver } from './run-observer.ts'
 import type { TaskWait } from './task-hooks.ts'
 import type { WatchComponents } from './task-watch.ts'
 import type { VolumeLocks } from './volume-locks.ts'
+import type { LimitationReporter } from '../store/tables/node-limitations.ts'
 import type { DiskWatch } from '../host/disk-watch.ts'
 
 /** The agent's dependencies and callbacks for a runner. */
@@ -29,6 +30,7 @@ export interface RunnerComponents extends WatchComponents {
   readonly checkHostPorts?: ((task: Task) => Promise<void>) | undefined
   /** Creates a task's observer. `readTask` returns the task with its current status. */
   readonly observe?: ((readTask: () => Task) => RunObserver) | undefined
+  readonly limitations?: LimitationReporter | undefined
   /** If this is omitted, the disk never counts as full. */
   readonly disk?: Pick<DiskWatch, 'isFull'> | undefined
   /** Whether a task that cannot start because of the disk waits for it. Otherwise it fails. */
@@ -92,4 +94,7 @@ export interface TaskVolumes {
 }
 
 /** The state with which a task starts again under the same ID. */
-export type RestartState = Pick<TaskRecord, 'task' | 'status' | 'delayNs' | 'isDelayedFirst'>
+export type RestartState = Pick<
+  TaskRecord,
+  'task' | 'status' | 'delayNs' | 'isDelayedFirst' | 'isBackoff' | 'failures'
+>

@@ -69,6 +69,7 @@ export class Successors {
       clock,
       seenIndex: store.index,
       features: features(store),
+      service: store.get('services', record.task.serviceId),
     })
     if (isHistoryFull(record, (entry) => this.#predecessorOf(entry.task)?.record)) return successor
     const { id } = successor.task

@@ -36,6 +36,7 @@ import { rejectOnAbort } from '../base/deadline.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { errorText, isDiskError, isSwarmError } from '../base/errors.ts'
 import type { Task, TaskStatus } from '../store/tables/tasks.ts'
+import { afterBackoffMessage, backoffMessage } from '../store/specs/restart-backoff.ts'
 import { classifyExit, classifyUnwatchedExit } from '../runtime/task-runs.ts'
 import { MIRROR_FILE } from '../runtime/oci/devices.ts'
 import type { LogRotation } from '../runtime/output/log-rotation.ts'
@@ -129,9 +130,16 @@ export class TaskAttempt {
       this.#guard?.close({ hasEnded: last !== undefined })
     }
     const err = this.#stopping.aborted ? this.gate.stopReason : await this.#devices?.explain(last)
-    if (err === undefined) return last
+    if (err === undefined) return this.#withBackoff(last)
     const details = withoutUndefined({ container: last.container, err })
     return this.#progress.buildStatus('shutdown', details)
+  }
+
+  /** `status` needs the delay in order to tell how long the task ran. */
+  #withBackoff(last: TaskStatus): TaskStatus {
+    const { isBackoff = false, delayNs = 0 } = this.#progress.record
+    if (!isBackoff || last.state === 'shutdown') return last
+    return { ...last, message: afterBackoffMessage(last.message, delayNs / NS_PER_MS) }
   }
 
   async #guardDevices(): Promise<void> {
@@ -185,10 +193,11 @@ export class TaskAttempt {
     const combinedSignal = AbortSignal.any([this.#components.signal, stopping])
     const rejection = await this.#guard?.admit()
     if (rejection !== undefined) return this.#progress.buildStatus('rejected', rejection)
-    await this.#withDisk(combinedSignal, () => this.#progress.transition('accepted'))
-    await this.#components.predecessorReleased(this.#task, combinedSignal)
-    const { delayNs = 0, isDelayedFirst = false } = this.#progress.record
+    const { delayNs = 0, isDelayedFirst = false, isBackoff = false } = this.#progress.record
     const delayMs = delayNs / NS_PER_MS
+    const details = isBackoff ? { message: backoffMessage(delayMs) } : {}
+    await this.#withDisk(combinedSignal, () => this.#progress.transition('accepted', details))
+    await this.#components.predecessorReleased(this.#task, combinedSignal)
     // If the predecessor never ran, wait before preparing. Otherwise a task that cannot be prepared
     // would be retried in a tight loop.
     if (isDelayedFirst) await this.#wait(delayMs, combinedSignal)

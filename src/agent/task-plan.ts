@@ -4,6 +4,7 @@ import { rejectOnAbort } from '../base/deadline.ts'
 import { SwarmError } from '../base/errors.ts'
 import { gatewayOf } from '../base/ipv4.ts'
 import { MTU_OPTION } from '../store/specs/network-options.ts'
+import { withTimeLimit } from '../base/time-limit.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { ReadyImage } from '../image/interfaces.ts'
 import { logDriverOf } from '../store/specs/log-driver.ts'
@@ -57,7 +58,10 @@ interface PlanInputs extends TaskContext {
  */
 export function buildPlan(inputs: PlanInputs): TaskPlan {
   const { task, image, directory, networking } = inputs
-  const { mounts, ...settings } = resolveSettings(inputs)
+  // The manager has timed the templates only with sample values.
+  const { mounts, ...settings } = withTimeLimit('templates', () => {
+    return { ...resolveSettings(inputs), files: buildTaskFiles(inputs) }
+  })
   const container = task.spec.ContainerSpec
   const spec = {
     ...task.spec,
@@ -70,7 +74,6 @@ export function buildPlan(inputs: PlanInputs): TaskPlan {
     image,
     directory,
     ...settings,
-    files: buildTaskFiles(inputs),
     ...(shared.length > 0 && { namespaces: Object.fromEntries(shared) }),
     networking,
     readiness: readinessCondition(task, image.config),

@@ -7,7 +7,6 @@ import type { Secret } from '../store/tables/secrets.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
 import type { StoreView } from '../store/view.ts'
 import { cannotEncryptError } from '../runtime/encryption-error.ts'
-import { taskNameservers } from './nameservers.ts'
 import type { Runtimes } from '../runtime/classes/runtimes.ts'
 import type { TaskPlan } from '../runtime/executor.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
@@ -61,7 +60,9 @@ export class TaskPlanner {
     })
     assertRuntimeSuits(task.spec, image, 'service')
     const node = store.get('nodes', this.#options.nodeId)
-    const nameservers = await taskNameservers(task, await this.#options.resolver?.())
+    const resolver = await this.#options.resolver?.()
+    const nameservers =
+      resolver === undefined ? (container.DNSConfig?.Nameservers ?? []) : [resolver]
     const attachment =
       taskNetworking(task, node, {
         nameservers,

@@ -9,6 +9,8 @@ import type { TaskRecord } from '../runtime/task-directory.ts'
 import type { RunObserver } from './run-observer.ts'
 import type { RunnerComponents } from './runner-components.ts'
 
+const BRIEF_STEP_MS = 2_000
+
 interface ProgressComponents extends Pick<
   RunnerComponents,
   'clock' | 'log' | 'directories' | 'observe' | 'gate'
@@ -94,8 +96,17 @@ export class TaskProgress {
     if (isNewHealth && health !== undefined) this.observer?.onHealthChange(health)
     // Only these states matter to a restarted agent. Skipping the others reduces flash wear.
     if (state === 'accepted' || state === 'starting') await this.#saveStart()
-    this.#components.onTransition()
+    this.#report(this.status)
     if (state === 'running' && this.#record.readiness !== undefined) await this.#saveReadiness()
+  }
+
+  /** In a crash loop, the steps before the start are worth a commit only if they take a while. */
+  #report({ state }: TaskStatus): void {
+    const isBrief = state === 'preparing' || state === 'ready'
+    if (this.#record.isBackoff !== true || !isBrief) return this.#components.onTransition()
+    this.#components.clock.after(BRIEF_STEP_MS, () => {
+      if (this.status.state === state) this.#components.onTransition()
+    })
   }
 
   /** A process starts only after its record is saved, but keeps running if a later save fails. */

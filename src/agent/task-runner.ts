@@ -30,6 +30,7 @@ export class TaskRunner {
   readonly #abandoned = new AbortController()
   #released = Promise.withResolvers<void>()
   #isEnding = false
+  #isCleanedUp = false
   readonly #changes = new Listeners()
 
   constructor(record: TaskRecord, components: RunnerComponents) {
@@ -116,8 +117,9 @@ export class TaskRunner {
   }
 
   /** Applies a new version of the task from the store. */
-  update(task: Task): void {
+  update(stored: Task): void {
     const { predecessorStatus: _reported, ...kept } = this.#progress.record
+    const task = withLatestDesiredState(stored, kept)
     this.#progress.amend({ task, origin: 'store', seenIndex: this.#components.store.index }, kept)
     if (shouldStop(task) || isTerminal(task.status.state)) this.#stop()
     this.#changes.notify()
@@ -155,6 +157,10 @@ export class TaskRunner {
         if (next === undefined) break
         await this.#keepTrying(giveUp, () => this.#restart(next))
       }
+      // The task may stay in the service's history for years.
+      await this.#keepTrying(giveUp, async () => {
+        if (!this.#isCleanedUp && !this.#progress.isRemoved) await this.#cleanUp()
+      })
       await this.#until(() => this.#progress.isRemoved)
       await this.#keepTrying(giveUp, async () => {
         await runtimes.remove(directories.path(this.id))
@@ -209,10 +215,10 @@ export class TaskRunner {
   async #restart(next: RestartState): Promise<void> {
     await this.#components.runtimes.remove(this.#components.directories.path(this.id))
     this.observer?.onRemove?.()
-    const { status, delayNs = 0, isDelayedFirst = false } = next
+    const { status, delayNs = 0, isDelayedFirst = false, isBackoff = false, failures = 0 } = next
     const task = { ...this.task, ...withoutUndefined({ restarts: next.task.restarts }) }
     const { devices: _devices, ...kept } = this.#progress.record
-    this.#progress.amend({ task, status, delayNs, isDelayedFirst }, kept)
+    this.#progress.amend({ task, status, delayNs, isDelayedFirst, isBackoff, failures }, kept)
     this.#attempt = this.#createAttempt()
     this.#released = Promise.withResolvers()
   }
@@ -231,30 +237,39 @@ export class TaskRunner {
     return undefined
   }
 
-  /**
-   * Releases the finished task's resources. A failure is only logged, so that it does not affect
-   * the other tasks.
-   */
+  /** Releases the finished task's resources. A failure must not delay its successor. */
   async #release(): Promise<void> {
     await this.#attempt.createLogRotation().finish()
     await this.#components.untilFilesClosed?.()
-    try {
-      await this.#components.runtimes.release(this.#components.directories.path(this.id))
-      const volumes = await this.#components.volumes?.release(this.id)
-      this.observer?.onRelease?.(volumes ?? [])
-    } catch (error) {
-      this.#components.log.error(
-        { err: error, task: this.id },
-        'could not clean up a finished task',
-      )
-    }
+    await this.#cleanUp().catch((err: unknown) => {
+      this.#components.log.error({ err, task: this.id }, 'could not clean up a finished task')
+    })
     this.#components.volumeLocks?.release(this.id)
     this.#released.resolve()
+  }
+
+  async #cleanUp(): Promise<void> {
+    const { runtimes, directories, volumes } = this.#components
+    this.#isCleanedUp = false
+    await runtimes.release(directories.path(this.id))
+    const names = await volumes?.release(this.id)
+    this.observer?.onRelease?.(names ?? [])
+    this.#isCleanedUp = true
   }
 
   async #until(condition: () => boolean, signal = this.#components.signal): Promise<void> {
     await waitUntil(condition, { sources: [this.#changes.subscribe], signal })
   }
+}
+
+/**
+ * A desired state only advances, but after a power cut the replica may lack the last commits. If
+ * the task went back to READY, it would not be restarted until a leader is reachable.
+ */
+function withLatestDesiredState(stored: Task, { origin, task }: TaskRecord): Task {
+  const isStale =
+    origin === 'store' && compareTaskStates(stored.desiredState, task.desiredState) < 0
+  return isStale ? { ...stored, desiredState: task.desiredState } : stored
 }
 
 function shouldStop(task: Task): boolean {

@@ -33,6 +33,16 @@ import type { PrefetchJson } from './images/prefetch.ts'
 import type { VolumeListJson, LocationsJson } from './volumes/location-json.ts'
 import type { InventoryJson } from './volumes/node-inventory.ts'
 import type { VolumeJson } from './volumes/volume-json.ts'
+import type { RemovalJson } from './images/image-routes.ts'
+import type { DiskUsageJson } from './system/disk-usage.ts'
+
+export interface SystemPruneJson {
+  readonly ContainersDeleted: readonly string[]
+  readonly VolumesDeleted: readonly string[]
+  readonly ImagesDeleted: readonly RemovalJson[]
+  /** In bytes, including the build cache. */
+  readonly SpaceReclaimed: number
+}
 
 export type StatsQuery = {
   /** `service` (the default), `task` or `node`. */
@@ -323,6 +333,19 @@ declare module '../http/skein-routes.ts' {
         HasDockerSocket?: boolean
       }
     }
+    /**
+     * Remove this node's stopped containers, dangling images and build cache. `all=1` adds all
+     * unused images, and `volumes=1` unused anonymous volumes.
+     */
+    'POST /skein/prune': {
+      access: 'change'
+      query: { all?: string; volumes?: string; filters?: string }
+      response: SystemPruneJson
+    }
+    /** Remove unused data on any node. */
+    'POST /skein/nodes/{node}/prune': SkeinRoutes['POST /skein/prune']
+    /** Report the disk usage of any node, like Docker's `GET /system/df`. */
+    'GET /skein/nodes/{node}/system/df': { access: 'read'; response: DiskUsageJson }
     /** List the volumes of one node, and measure them with `size=1`. */
     'GET /skein/nodes/{node}/volumes': {
       access: 'read'

@@ -150,7 +150,8 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
   'store/specs/file-references.ts': [
     ...['Secrets[].SecretID', 'Secrets[].SecretName', 'Configs[].ConfigID', 'Configs[].ConfigName'],
   ].map((field) => `${CONTAINER}.${field}`),
-  'runtime/oci/container-files.ts': [`${CONTAINER}.Hosts`, `${CONTAINER}.DNSConfig`],
+  'runtime/oci/container-files.ts': [`${CONTAINER}.Hosts`],
+  'runtime/shared/resolver-file.ts': [`${CONTAINER}.DNSConfig`],
   'runtime/oci/host-limits.ts': [`${CONTAINER}.Ulimits`],
   'runtime/shared/mounts.ts': [
     ...['Target', 'Source', 'Type', 'ReadOnly', 'TmpfsOptions.SizeBytes', 'TmpfsOptions.Mode'],

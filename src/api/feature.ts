@@ -8,6 +8,7 @@ import type { Collector } from '../monitoring/collector.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
 import type { BuildCacheJson } from './system/build-cache-json.ts'
 import type { StandbyParts } from './standbys/standby-view.ts'
+import type { ApiRequest } from '../http/request.ts'
 
 /** Routes that are loaded together, and whose handlers need `Components`. */
 export interface RouteGroup<Components> {
@@ -49,6 +50,8 @@ export interface ApiParts<Own> extends StandbyParts {
   readonly describeNode?: () => Partial<NodeDescription>
   /** The build cache's part of `GET /system/df`. */
   readonly buildCache?: () => Promise<BuildCacheJson>
+  /** The build cache's part of `POST /skein/prune`. */
+  readonly pruneBuildCache?: (request: ApiRequest) => Promise<{ readonly SpaceReclaimed: number }>
   /** Further sections for `GET /skein/explain`. */
   readonly explainService?: (
     store: StoreView,

@@ -42,7 +42,7 @@ const CONTAINER_ROUTES: readonly ApiRouteGroup[] = [
   },
 ]
 
-/** The groups with routes for a volume or a path on any node (`volumes/any-node.ts`). */
+/** The groups with routes for a volume, a path or the disk of any node (`volumes/any-node.ts`). */
 const VOLUME_ROUTES: readonly ApiRouteGroup[] = [
   {
     areas: ['volumes', 'skein/nodes'],
@@ -60,6 +60,14 @@ const VOLUME_ROUTES: readonly ApiRouteGroup[] = [
     areas: ['skein/nodes'],
     load: async () => (await import('./nodes/path-routes.ts')).nodePathRoutes,
   },
+  {
+    areas: ['system', 'skein/nodes'],
+    load: async () => (await import('./system/disk-usage.ts')).diskUsageRoutes,
+  },
+  {
+    areas: ['skein/prune', 'skein/nodes'],
+    load: async () => (await import('./system/system-prune.ts')).systemPruneRoutes,
+  },
 ]
 
 const CORE_ROUTES: readonly ApiRouteGroup[] = [
@@ -68,7 +76,6 @@ const CORE_ROUTES: readonly ApiRouteGroup[] = [
     areas: ['version', 'info', 'skein/ports'],
     load: async () => (await import('./system/system-routes.ts')).systemRoutes,
   },
-  { areas: ['system'], load: async () => (await import('./system/disk-usage.ts')).diskUsageRoutes },
   {
     areas: ['swarm', 'skein/swarm'],
     load: async () => (await import('./swarm/swarm-routes.ts')).swarmRoutes,

@@ -3,6 +3,8 @@
  * An `exclusive` caller waits until they have all finished. New `shared` callers wait for one that
  * is running, but not for one that is queued.
  */
+import { rejectOnAbort } from './deadline.ts'
+
 export class ReadWriteLock {
   #sharedCount = 0
   #isExclusive = false
@@ -26,9 +28,12 @@ export class ReadWriteLock {
     }
   }
 
-  /** Runs `work` while no other work is running. */
-  async exclusive<T>(work: () => Promise<T>): Promise<T> {
-    while (this.#isExclusive || this.#sharedCount > 0) await this.#waitForRelease()
+  /** Runs `work` while no other work is running. `signal` ends only the wait for the lock. */
+  async exclusive<T>(work: () => Promise<T>, signal?: AbortSignal): Promise<T> {
+    while (!this.isIdle) {
+      const released = this.#waitForRelease()
+      await (signal === undefined ? released : rejectOnAbort(signal, released))
+    }
     this.#isExclusive = true
     try {
       return await work()

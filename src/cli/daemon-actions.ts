@@ -40,6 +40,8 @@ interface Invocation {
 const ACTIONS: Readonly<Record<string, (invocation: Invocation) => Promise<void>>> = {
   install: runInstall,
   'install force': runInstall,
+  'install hardware-watchdog': runInstall,
+  'install force hardware-watchdog': runInstall,
   uninstall: runUninstall,
   'uninstall purge': runUninstall,
   purge: runPurge,
@@ -52,8 +54,9 @@ export async function runAction(invocation: Invocation): Promise<void> {
   const names = ACTION_FLAGS.map(({ name }) => name).filter((name) => invocation.args.flag(name))
   const action = ACTIONS[names.join(' ')]
   if (action !== undefined) return await action(invocation)
-  if (names.includes('force') && !names.includes('install')) {
-    throw usageError('--force requires --install')
+  const modifier = names.find((name) => name === 'force' || name === 'hardware-watchdog')
+  if (modifier !== undefined && !names.includes('install')) {
+    throw usageError(`--${modifier} requires --install`)
   }
   throw usageError(`${names.map((name) => `--${name}`).join(' and ')} cannot be combined`)
 }
@@ -75,9 +78,8 @@ async function runInstall(invocation: Invocation): Promise<void> {
     context.console.writeError(`WARNING: ${warning}\n`)
   }
   const { install } = await import('../setup/install/install.ts')
-  await install({ settingsText, options, isForced: args.flag('force') }, (line) =>
-    context.console.write(`${line}\n`),
-  )
+  const choices = { isForced: args.flag('force'), usesWatchdog: args.flag('hardware-watchdog') }
+  await install({ settingsText, options, ...choices }, (line) => context.console.write(`${line}\n`))
 }
 
 /** An error names the flag if it was given, or else the variable in the settings file. */

@@ -158,8 +158,8 @@ export class SwarmMember {
     this.#context = { nodeId, store: decrypted, sealedStore: store, proposer, ...observed }
     const reachedAt = (node: Node) =>
       publishedAddresses(inferAddressOrigin(options.addresses, node), node.advertiseHost)
-    const onRemoved = (manager: string): void => this.#onRemoved?.(manager)
-    this.#removalWatch = new RemovalWatch({ ...shared, proofs, introductions }, record, onRemoved)
+    const inquiries = { ...shared, proofs, introductions, duplicates: this.duplicates }
+    this.#removalWatch = new RemovalWatch(inquiries, record, (by) => this.#onRemoved?.(by))
     this.#introducer = new Introducer({ ...shared, proofs }, nodeId)
     this.#keyLock = new KeyLock({ ...shared, tpm: components.tpm }, components.keyFile, nodeId)
     loops.add(new DataKeyExchange(shared, nodeId).loop)
@@ -277,9 +277,9 @@ export class SwarmMember {
   }
 
   /** Calls `listener` when this member fails, or immediately if it has already failed. */
-  onFailure(listener: (failure: SwarmError) => void): void {
+  onFailure(listener: (failure: SwarmError, disconnected?: Promise<void>) => void): void {
     this.raft.onFatal(() => {
-      if (this.#failure !== undefined) listener(this.#failure)
+      if (this.#failure !== undefined) listener(this.#failure, this.#disconnected)
     })
   }
 

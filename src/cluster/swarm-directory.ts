@@ -16,7 +16,7 @@
  * one-time token.
  */
 import { existsSync } from 'node:fs'
-import { mkdir, rm } from 'node:fs/promises'
+import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { removeDurably } from '../host/files/durable-directory.ts'
 import { writeFileDurably } from '../base/durable-file.ts'
@@ -25,6 +25,7 @@ import type { Logger } from '../base/log.ts'
 import { erasingOldContent, readPrivateFile } from '../identity/key-file.ts'
 import { MEMBERSHIP_FILE } from './membership-file.ts'
 import { listDirectory } from '../base/json-file.ts'
+import { removeTree } from '../host/files/tree-removal.ts'
 
 export const NODE_KEY_FILE = 'node.key'
 export const SEALED_KEY_FILE = 'unlock-key.tpm'
@@ -91,7 +92,7 @@ export async function clearFailedAttempt(directory: string): Promise<void> {
     return
   }
   for (const name of names) {
-    if (name !== NODE_KEY_FILE) await rm(join(directory, name), { recursive: true, force: true })
+    if (name !== NODE_KEY_FILE) await removeTree(join(directory, name))
   }
 }
 

@@ -26,6 +26,7 @@ import type {
   InitRequest,
   JoinRequest,
   LinkReport,
+  LinkState,
   ReplicaFreshness,
   SwarmControl,
 } from './interfaces.ts'
@@ -34,13 +35,13 @@ import { errorText, preconditionError, SwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { withBallast } from '../host/ballast.ts'
 import { parseUnlockKey } from '../identity/unlock-key.ts'
-import type { PeerState } from '../mesh/interfaces.ts'
 import type { Requester } from '../identity/requester.ts'
 import type { Commit } from '../store/view.ts'
 import type { NodeAddresses } from './discovery/advertise.ts'
 import { Management } from './management.ts'
 import { initCluster } from './join/init-cluster.ts'
 import { Unlocker } from './keys/unlocker.ts'
+import { DamageReporter } from './links/damage-reporter.ts'
 import { linkStateOf, reachabilityOf, reportLinks } from './links/link-report.ts'
 import { joinCluster, describeJoinProgress, untilCaughtUp } from './join/join-cluster.ts'
 import type { AutoJoin } from './join/token-file/auto-join.ts'
@@ -82,6 +83,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   readonly #options: SwarmOptions
   readonly #resumption: Resumption
   readonly #unlocker: Unlocker
+  readonly #damageReporter = new DamageReporter()
   readonly #listeners = new Listeners<[commit: Commit]>()
   /** Calls `listener` after each commit, even if the member is replaced. */
   readonly onCommit = this.#listeners.subscribe
@@ -225,7 +227,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     return member === undefined ? [] : reportLinks(member.mesh, this.#components.clock, nodeId)
   }
 
-  linkState(nodeId: string): PeerState | undefined {
+  linkState(nodeId: string): LinkState | undefined {
     return this.member && linkStateOf(this.member, nodeId)
   }
 
@@ -234,6 +236,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     await this.#autoJoin?.stop()
     await this.#removal
     await this.#resumption.stop()
+    await this.#damageReporter.stop()
     const active = this.#active
     if (active === undefined) return
     this.#state = { type: 'pending' }
@@ -280,6 +283,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     }
     if (this.#active === undefined) await this.#abandon(options)
     else await this.#stopAndLeave(this.#active, requester)
+    await this.#damageReporter.stop()
     await removeSwarmDirectory(this.#directory)
     this.#state = { type: 'inactive' }
     this.#components.log.info({}, 'left the swarm')
@@ -404,21 +408,20 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   }
 
   /** Creates the member and attaches its services. Closes everything if that fails. */
-  async #activate(
-    { mesh, addresses }: StartContext,
-    create: () => Promise<SwarmMember>,
-  ): Promise<string> {
+  async #activate(start: StartContext, create: () => Promise<SwarmMember>): Promise<string> {
+    const { mesh, addresses } = start
     let member: SwarmMember | undefined
     try {
       member = await create()
       await this.#stopFailedServices()
       const attachment = await this.#components.attach(member, addresses)
       member.connect()
-      this.#enterActive({ member, attachment, addresses })
+      this.#enterActive({ member, attachment, addresses }, start)
       return member.nodeId
     } catch (error) {
       if (member === undefined) await mesh.close()
       else await member.close({ transfer: false })
+      if (this.#state.type !== 'pending') this.#damageReporter.onFailure(error, start)
       throw error
     }
   }
@@ -431,7 +434,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     await state.stalled?.attachment.stop({ purge: false })
   }
 
-  #enterActive(active: ActiveMember<A>): void {
+  #enterActive(active: ActiveMember<A>, start: StartContext): void {
     const { member } = active
     this.#state = { type: 'active', ...active }
     this.#resumption.succeeded()
@@ -440,9 +443,10 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     member.onRemoved((manager) => {
       this.#removal = this.#withoutAutoJoin(() => this.#onRemoved(active, manager))
     })
-    member.onFailure((failure) => {
+    member.onFailure((failure, disconnected) => {
       if (this.#state.type !== 'active' || this.#state.member !== member) return
       this.#enterError({ nodeId: member.nodeId, failure, stalled: active })
+      this.#damageReporter.onFailure(failure, start, disconnected)
     })
   }
 

@@ -6,11 +6,11 @@
  */
 import { posix } from 'node:path'
 import { sourceError } from './errors.ts'
+import { literalPart, matchEnds, wildcardPart, type PatternPart } from '../formats/wildcards.ts'
 
 interface Rule {
   readonly isException: boolean
-  /** Matches the paths that the pattern names, and everything below them. */
-  readonly expression: RegExp
+  readonly parts: readonly PatternPart[]
   /** The text before the pattern's first wildcard. */
   readonly prefix: string
   /** The largest number of components in a path that the pattern names. */
@@ -51,12 +51,12 @@ export class IgnoreRules {
   }
 
   excludes(path: string): boolean {
-    return this.#rules.findLast((rule) => rule.expression.test(path))?.isException === false
+    return this.#rules.findLast((rule) => covers(rule, path))?.isException === false
   }
 
   /** Whether an exception could match something below an excluded directory. */
   mayIncludeBelow(directory: string): boolean {
-    const decisive = this.#rules.findLastIndex((rule) => rule.expression.test(directory))
+    const decisive = this.#rules.findLastIndex((rule) => covers(rule, directory))
     const start = `${directory}/`
     const depth = directory.split('/').length
     return this.#rules
@@ -80,31 +80,37 @@ function compileRule(pattern: string, isException: boolean): Rule {
   // Docker reads `**.log` as "ends with .log", provided that no other wildcard follows.
   const isSuffix = tokens[0] === '**' && !WILDCARD.test(pattern.slice(2))
   const parts = tokens.map((token, index) => {
-    if (!token.startsWith('**')) return tokenSource(token)
-    return isSuffix || index === tokens.length - 1 ? '.*' : '(?:.*/)?'
+    if (!token.startsWith('**')) return tokenPart(token)
+    const anything = wildcardPart('*')
+    return isSuffix || index === tokens.length - 1 ? anything : { ...anything, endsWith: '/' }
   })
   return {
     isException,
-    expression: new RegExp(`^${parts.join('')}(?:/|$)`, 'su'),
+    parts,
     prefix: pattern.split(WILDCARD)[0] ?? '',
     depthMax: pattern.includes('**') ? Infinity : pattern.split('/').length,
   }
 }
 
-/** Translates a token other than `**` to a regular expression. @throws SyntaxError */
-function tokenSource(token: string): string {
-  if (token === '*') return '[^/]*'
-  if (token === '?') return '[^/]'
-  if (token === '[' || token === '\\') throw new SyntaxError(`unfinished "${token}"`)
-  if (!token.startsWith('[')) return literalSource(token)
-  const members = token
-    .slice(1, -1)
-    .replaceAll(/\\.|[^-^]/gsu, (member: string) => literalSource(member))
-  return `[${members}]`
+/** Whether the rule names the path or one of its parents. */
+function covers({ parts }: Rule, path: string): boolean {
+  const characters = Array.from(path)
+  return matchEnds(parts, characters).some((end) => (characters[end] ?? '/') === '/')
 }
 
-/** Matches one character, which may be preceded by a backslash. */
-function literalSource(token: string): string {
+/** Translates a token other than `**`. @throws SyntaxError */
+function tokenPart(token: string): PatternPart {
+  if (token === '[' || token === '\\') throw new SyntaxError(`unfinished "${token}"`)
+  if (token.startsWith('\\')) return literalPart(token.slice(1))
+  if (!token.startsWith('[')) return wildcardPart(token, '/')
+  const members = token.slice(1, -1).replaceAll(/\\.|[^-^]/gsu, escapeCharacter)
+  // This matches a single character, so it cannot backtrack.
+  const expression = new RegExp(`[${members}]`, 'u')
+  return { accepts: (character) => expression.test(character) }
+}
+
+/** Escapes one character, which may be preceded by a backslash. */
+function escapeCharacter(token: string): string {
   const codePoint = token.codePointAt(token.startsWith('\\') ? 1 : 0) ?? 0
   return `\\u{${codePoint.toString(16)}}`
 }

@@ -31,7 +31,10 @@ const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-container-operations-'
 const rootfs = join(dataDirectory, 'rootfs')
 const executor = await chooseTestExecutor({ dataDirectory })
 const runtimes = runtimesOf(executor, dataDirectory)
-const pauses = await ContainerPauses.open({ runtimes, log: silentLogger }, dataDirectory)
+const pauses = await ContainerPauses.open(
+  { runtimes, log: silentLogger, clock: systemClock },
+  dataDirectory,
+)
 const noExecutor = { need: 'executor', reason: executor.reason }
 const prerequisite = firstMissing('busybox') ?? (executor.name === 'none' ? noExecutor : undefined)
 if (prerequisite === undefined) await makeRootfs(rootfs)

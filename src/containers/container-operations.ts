@@ -34,7 +34,7 @@ import type { Images } from '../image/interfaces.ts'
 import { toLogRecords } from '../logs/task-lines.ts'
 import { maybeFind, waitForStandalone, waitForTask } from './container-wait.ts'
 import { listFileChanges } from './file-changes.ts'
-import type { ContainerPauses, PauseListener } from './pauses.ts'
+import type { ContainerPauses, PauseListener, TemporaryPause } from './pauses.ts'
 import { listProcesses } from './process-table.ts'
 import { statInRoot, packPath, packRoot } from './tar-out.ts'
 import { unpackInRoot } from './tar-in.ts'
@@ -121,7 +121,7 @@ export class NodeContainerOperations implements ContainerOperations {
     return isFrozen ? pauses.pause(directory, onChange) : pauses.unpause(directory, onChange)
   }
 
-  pauseTemporarily(container: NodeContainer): Promise<AsyncDisposable> {
+  pauseTemporarily(container: NodeContainer): Promise<TemporaryPause> {
     return this.#components.pauses.pauseTemporarily(
       this.#directory(container),
       this.#pauseListener(container),
@@ -205,12 +205,14 @@ export class NodeContainerOperations implements ContainerOperations {
   }
 
   async *#whilePaused<T>(container: NodeContainer, items: AsyncIterable<T>): AsyncGenerator<T> {
-    await using pauses = new AsyncDisposableStack()
-    if (isUp(container)) pauses.use(await this.#pauseUnlessExiting(container))
+    await using pause = isUp(container) ? await this.#pauseUnlessExiting(container) : undefined
     yield* items
+    if ((await pause?.isIntact()) !== false || (await this.#isExiting(container))) return
+    const problem = 'it was resumed during the commit, so the image may be inconsistent'
+    throw new SwarmError('ABORTED', `container ${container.name}: ${problem}; try again`)
   }
 
-  async #pauseUnlessExiting(container: NodeContainer): Promise<AsyncDisposable | undefined> {
+  async #pauseUnlessExiting(container: NodeContainer): Promise<TemporaryPause | undefined> {
     try {
       return await this.pauseTemporarily(container)
     } catch (cause) {

@@ -6,6 +6,7 @@ import type {
   ProcessSession,
   TerminalSize,
 } from '../runtime/operations/process-session.ts'
+import type { TemporaryPause } from './pauses.ts'
 import type { StandaloneContainerState } from '../runtime/standalone-container.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { LogOptions, LogRecord } from '../logs/interfaces.ts'
@@ -87,7 +88,7 @@ export interface ContainerOperations {
    */
   setPaused(container: NodeContainer, isFrozen: boolean): Promise<boolean>
   /** Keeps a container paused for a backup until the result is disposed of. */
-  pauseTemporarily(container: NodeContainer): Promise<AsyncDisposable>
+  pauseTemporarily(container: NodeContainer): Promise<TemporaryPause>
   isFrozen(container: NodeContainer): Promise<boolean>
   /** Lists the container's processes by running ps(1) with the given arguments. */
   processes(

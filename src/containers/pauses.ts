@@ -6,20 +6,45 @@
  * written before the container is frozen and removed after it is thawed. When the daemon starts, it
  * resumes every container that has a marker. The marker is not synced to disk, since no container
  * stays frozen through a power cut.
+ *
+ * Such a pause also has a deadline in the keeper, which resumes the container if the daemon hangs
+ * or dies. A working daemon keeps postponing it, so the pause may last for any time.
  */
 import { existsSync } from 'node:fs'
 import { readdir, rm, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import type { Runtimes } from '../runtime/classes/runtimes.ts'
+import type { Clock, Timer } from '../base/clock.ts'
+import type { Keeper } from '../host/keeper/keeper.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { SerialQueues } from '../base/serial-queue.ts'
 
 const MARKER_FILE = 'paused-for-backup'
 
+/** How long a container stays paused after the daemon has last renewed the pause. */
+export const PAUSE_DEADLINE_MS = 30_000
+export const PAUSE_RENEWAL_MS = 5_000
+
 interface Components {
-  readonly runtimes: Pick<Runtimes, 'setFrozen' | 'isFrozen'>
+  /** The boot clock. */
+  readonly clock: Clock
+  readonly runtimes: Pick<Runtimes, 'setFrozen' | 'isFrozen' | 'require'>
+  readonly keeper?: Pick<Keeper, 'setThaw' | 'clearThaw'> | undefined
   readonly log: Logger
+}
+
+export interface TemporaryPause extends AsyncDisposable {
+  /** Whether the container has been frozen without a break. If not, discard what was read. */
+  isIntact(): Promise<boolean>
+}
+
+/** The backups that are keeping one container paused. */
+interface Backups {
+  count: number
+  /** How often the container was frozen for them. It is more than once if it ran in between. */
+  freezes: number
+  renewal?: Timer
 }
 
 /** Called when a container is actually frozen or thawed. */
@@ -29,11 +54,8 @@ export type PauseListener = (isFrozen: boolean) => void
 export class ContainerPauses {
   readonly #components: Components
   readonly #queues = new SerialQueues()
-  /**
-   * Number of backups that are keeping each container paused. Entries are removed when they reach
-   * 0.
-   */
-  readonly #backupCounts = new Map<string, number>()
+  /** An entry is removed when its count reaches 0. */
+  readonly #backups = new Map<string, Backups>()
 
   private constructor(components: Components) {
     this.#components = components
@@ -60,8 +82,9 @@ export class ContainerPauses {
   pause(directory: string, onChange?: PauseListener): Promise<boolean> {
     return this.#queues.run(directory, async () => {
       if (await this.#isPausedByUser(directory)) return false
-      await this.#components.runtimes.setFrozen(directory, true)
-      if (!this.#backupCounts.has(directory)) onChange?.(true)
+      this.#components.keeper?.clearThaw(basename(directory))
+      if (!(await this.#components.runtimes.isFrozen(directory)))
+        await this.#freeze(directory, onChange)
       await rm(markerPath(directory), { force: true })
       return true
     })
@@ -75,9 +98,9 @@ export class ContainerPauses {
   unpause(directory: string, onChange?: PauseListener): Promise<boolean> {
     return this.#queues.run(directory, async () => {
       if (!(await this.#components.runtimes.isFrozen(directory))) return false
-      if (!this.#backupCounts.has(directory)) await this.#thaw(directory, onChange)
+      if (!this.#backups.has(directory)) await this.#thaw(directory, onChange)
       else if (existsSync(markerPath(directory))) throw pausedForBackupError(directory)
-      else await writeFile(markerPath(directory), '')
+      else await this.#markTemporary(directory)
       return true
     })
   }
@@ -87,31 +110,63 @@ export class ContainerPauses {
   }
 
   /** Keeps a container paused for a backup until the result is disposed of. */
-  async pauseTemporarily(directory: string, onChange?: PauseListener): Promise<AsyncDisposable> {
+  async pauseTemporarily(directory: string, onChange?: PauseListener): Promise<TemporaryPause> {
+    const { runtimes } = this.#components
     const release = (): Promise<void> =>
       this.#queues.run(directory, () => this.#release(directory, onChange))
     try {
-      await this.#queues.run(directory, async () => {
-        this.#backupCounts.set(directory, (this.#backupCounts.get(directory) ?? 0) + 1)
-        if (await this.#components.runtimes.isFrozen(directory)) return
-        await writeFile(markerPath(directory), '')
-        await this.#components.runtimes.setFrozen(directory, true)
-        onChange?.(true)
+      return await this.#queues.run(directory, async () => {
+        const backups = this.#backups.get(directory) ?? { count: 0, freezes: 0 }
+        this.#backups.set(directory, backups)
+        backups.count += 1
+        if (!(await runtimes.isFrozen(directory))) {
+          await this.#markTemporary(directory)
+          await this.#freeze(directory, onChange)
+        }
+        const { freezes } = backups
+        const isIntact = async (): Promise<boolean> =>
+          (await runtimes.isFrozen(directory)) && backups.freezes === freezes
+        return { isIntact, [Symbol.asyncDispose]: release }
       })
     } catch (error) {
       await release()
       throw error
     }
-    return { [Symbol.asyncDispose]: release }
+  }
+
+  async #freeze(directory: string, onChange?: PauseListener): Promise<void> {
+    const backups = this.#backups.get(directory)
+    if (backups !== undefined) backups.freezes += 1
+    await this.#components.runtimes.setFrozen(directory, true)
+    onChange?.(true)
+  }
+
+  async #markTemporary(directory: string): Promise<void> {
+    await writeFile(markerPath(directory), '')
+    await this.#renewDeadline(directory)
+  }
+
+  /** Does nothing once the pause has ended, or has become a user's. */
+  async #renewDeadline(directory: string): Promise<void> {
+    const { clock, keeper, runtimes, log } = this.#components
+    const backups = this.#backups.get(directory)
+    if (keeper === undefined || backups === undefined || !existsSync(markerPath(directory))) return
+    const thaw = await (await runtimes.require(directory, 'pause')).howToThaw(directory)
+    if (thaw === undefined) return
+    await keeper.setThaw(basename(directory), clock.monotonicMs() + PAUSE_DEADLINE_MS, thaw)
+    backups.renewal?.cancel()
+    backups.renewal = clock.after(PAUSE_RENEWAL_MS, () => {
+      this.#queues
+        .run(directory, () => this.#renewDeadline(directory))
+        .catch((err: unknown) => log.warn({ err, directory }, 'cannot extend a pause'))
+    })
   }
 
   async #release(directory: string, onChange?: PauseListener): Promise<void> {
-    const remaining = (this.#backupCounts.get(directory) ?? 1) - 1
-    if (remaining > 0) {
-      this.#backupCounts.set(directory, remaining)
-      return
-    }
-    this.#backupCounts.delete(directory)
+    const backups = this.#backups.get(directory)
+    if (backups !== undefined && --backups.count > 0) return
+    backups?.renewal?.cancel()
+    this.#backups.delete(directory)
     await this.#thawIfMarked(directory, onChange)
   }
 
@@ -133,6 +188,7 @@ export class ContainerPauses {
       // A container that has exited, or that cannot be paused on this node, is not frozen.
       if (!isSwarmError(error, 'FAILED_PRECONDITION', 'UNAVAILABLE')) throw error
     }
+    this.#components.keeper?.clearThaw(basename(directory))
     await rm(markerPath(directory), { force: true })
   }
 }

@@ -1,5 +1,5 @@
 /** Tests when a real container is paused and resumed during backups of its volume. */
-import { readdir, writeFile } from 'node:fs/promises'
+import { readFile, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { buffer, text } from 'node:stream/consumers'
 import type { ExecutionContext } from 'ava'
@@ -11,13 +11,25 @@ import { TestCluster } from '../agent/testing/test-cluster.ts'
 import { VolumeStore } from '../volumes/volume-store.ts'
 import { EventLog } from '../base/event-log.ts'
 import { at } from '../base/assert.ts'
+import type { Clock } from '../base/clock.ts'
+import { until } from '../base/testing/until.ts'
+import { ManualClock } from '../control/testing/manual-clock.ts'
+import { loadNative } from '../host/addon.ts'
+import { bootClock } from '../host/boot-clock.ts'
+import { Keeper, stopKeeper } from '../host/keeper/keeper.ts'
 import { testUnless } from '../base/testing/needs.ts'
 import { stream } from '../image/testing/image-fixtures.ts'
 import { AllContainers, taskContainers } from './all-containers.ts'
 import { NodeContainerOperations } from './container-operations.ts'
-import { ContainerPauses } from './pauses.ts'
+import {
+  ContainerPauses,
+  PAUSE_DEADLINE_MS,
+  PAUSE_RENEWAL_MS,
+  type TemporaryPause,
+} from './pauses.ts'
 import { NodeVolumeFiles } from './volume-archives.ts'
 import { createOptionsCipher } from '../volumes/option-encryption.ts'
+import { Reclaimer } from '../host/reclaimer.ts'
 
 const suite = await AgentSuite.prepare('backup', '10.231.72')
 const test = suite.executors[0]?.name.endsWith('without cgroups')
@@ -25,7 +37,7 @@ const test = suite.executors[0]?.name.endsWith('without cgroups')
   : suite.containerTest
 
 /** Starts a task that uses the volume `db`. */
-async function setUp(t: ExecutionContext) {
+async function setUp(t: ExecutionContext, keeping: { keeper?: Keeper; clock?: Clock } = {}) {
   const directory = suite.base
   const fixture = await suite.createFixture(t, new TestCluster(), directory)
   const Mounts = [{ Type: 'volume' as const, Source: 'db', Target: '/data' }]
@@ -42,8 +54,10 @@ async function setUp(t: ExecutionContext) {
     // `lifecycle` is used only for standalone containers, so a stub is enough.
     lifecycle: {} as StandaloneContainers,
     seal: createOptionsCipher(COMPONENTS, directory),
+    diskSpace: new Reclaimer(COMPONENTS, directory),
   }
-  const restart = (): Promise<ContainerPauses> => ContainerPauses.open(components, directory)
+  const restart = (): Promise<ContainerPauses> =>
+    ContainerPauses.open({ ...components, ...keeping }, directory)
   const operations = new NodeContainerOperations(
     { ...components, pauses: await restart() },
     directory,
@@ -53,9 +67,8 @@ async function setUp(t: ExecutionContext) {
   /** Backs up the volume, and calls `whilePaused` while the backup has the container paused. */
   const backUp = async (whilePaused: () => Promise<unknown>): Promise<string> => {
     const operationsWithHook = {
-      isFrozen: operations.isFrozen.bind(operations),
       isPausedByUser: operations.isPausedByUser.bind(operations),
-      async pauseTemporarily(): Promise<AsyncDisposable> {
+      async pauseTemporarily(): Promise<TemporaryPause> {
         const hold = await operations.pauseTemporarily(container)
         await whilePaused()
         return hold
@@ -131,6 +144,63 @@ test('a backup fails if its container is stopped in the middle of it', async (t)
     backUp(() => operations.kill(container, 'KILL')),
     { message: /^volume db: container .* started or stopped during the backup/ },
   )
+})
+
+/** Adds a real keeper. The daemon's timers run only in `renew`, which sets the next deadline. */
+async function setUpWithKeeper(t: ExecutionContext) {
+  const found = await Keeper.open({ ...COMPONENTS, load: loadNative() }, suite.base)
+  if (found.type === 'absent') throw new Error(found.reason)
+  const { keeper } = found
+  t.teardown(async () => {
+    await keeper.close()
+    await stopKeeper(suite.base)
+  })
+  const [boot, timers] = [bootClock(COMPONENTS.clock, loadNative()), new ManualClock()]
+  let shiftMs = 0
+  const clock: Clock = {
+    ...boot,
+    monotonicMs: () => boot.monotonicMs() + shiftMs,
+    after: (delayMs, callback) => timers.after(delayMs, callback),
+  }
+  const renew = async (leftMs: number): Promise<void> => {
+    shiftMs = leftMs - PAUSE_DEADLINE_MS
+    await timers.advance(PAUSE_RENEWAL_MS)
+    await until(() => timers.pending > 0)
+    shiftMs = 0
+  }
+  /** Resolves once the keeper has acted on every deadline within this time. */
+  const outlast = async (delayMs: number): Promise<void> => {
+    const file = join(suite.base, 'thawed')
+    await writeFile(file, '')
+    await keeper.setThaw('other', boot.monotonicMs() + delayMs, ['write', file, 'yes'])
+    await until(async () => (await readFile(file, 'utf8')) === 'yes')
+  }
+  return { ...(await setUp(t, { keeper, clock })), renew, outlast }
+}
+
+test('the keeper ends a pause that is not renewed, and its backup fails', async (t) => {
+  const { operations, container, backUp, isFrozen, renew } = await setUpWithKeeper(t)
+  await using later = new AsyncDisposableStack()
+  const backup = backUp(async () => {
+    await renew(0)
+    await until(async () => !(await isFrozen()))
+    // The container is frozen again by the time that the first backup ends.
+    t.true(await later.use(await operations.pauseTemporarily(container)).isIntact())
+  })
+  await t.throwsAsync(backup, { message: /or its pause expired/ })
+})
+
+test('the keeper ends neither a pause that is renewed, nor one that a user takes over', async (t) => {
+  const { operations, container, renew, outlast } = await setUpWithKeeper(t)
+  await using pause = await operations.pauseTemporarily(container)
+  await renew(1_000)
+  await renew(PAUSE_DEADLINE_MS)
+  await outlast(1_000)
+  t.true(await pause.isIntact())
+  await renew(1_000)
+  await operations.setPaused(container, true)
+  await outlast(1_000)
+  t.true(await pause.isIntact())
 })
 
 test('a backup fails if its volume is restored in the middle of it', async (t) => {

@@ -7,7 +7,8 @@
  */
 import { stat, type FileHandle } from 'node:fs/promises'
 import { mountedStorageError, type VolumeStore } from '../volumes/volume-store.ts'
-import { bytesAboveReserve } from '../host/disk-space.ts'
+import { diskUsage } from '../host/disk-space.ts'
+import type { DiskSpace } from '../host/reclaimer.ts'
 import { openUnlinkedFile } from '../host/files/unlinked-file.ts'
 import { SwarmError, ignoreErrno } from '../base/errors.ts'
 import { isExternalVolume, type Volume, type VolumeFiles } from '../store/specs/local-volume.ts'
@@ -17,10 +18,8 @@ import { VolumePauses, type VolumePauseComponents } from './volume-pauses.ts'
 
 interface VolumeFilesComponents extends VolumePauseComponents {
   readonly volumes: Pick<VolumeStore, 'find' | 'users' | 'spaceUsedBy' | 'replace' | 'copies'>
-  readonly operations: Pick<
-    NodeContainerOperations,
-    'pauseTemporarily' | 'isFrozen' | 'isPausedByUser'
-  >
+  readonly operations: Pick<NodeContainerOperations, 'pauseTemporarily' | 'isPausedByUser'>
+  readonly diskSpace: DiskSpace
 }
 
 /** Reads and replaces the files of this node's volumes. */
@@ -58,19 +57,26 @@ export class NodeVolumeFiles implements VolumeFiles {
     options?: { readonly mustBeNew: boolean },
   ): Promise<readonly string[]> {
     const { unpackVolumeFiles } = await import('./volume-tar-in.ts')
-    const maxOutputBytes = Math.max(0, await bytesAboveReserve(this.#dataDirectory))
-    if (maxOutputBytes === 0) {
-      const message = `volume ${name}: the node's disk is full; free some space there`
-      throw new SwarmError('RESOURCE_EXHAUSTED', message)
-    }
-    const advice = ", which is all that the node's disk has free; free some space there"
+    const { sizeBytes: maxOutputBytes } = diskUsage(this.#dataDirectory)
+    const advice = ", which is the size of the node's disk"
     const tar = decompress(archive, { subject: `volume ${name}`, maxOutputBytes, advice })
     let warnings: readonly string[] = []
     const fill = async (directory: string): Promise<void> => {
-      warnings = await unpackVolumeFiles(directory, tar)
+      warnings = await unpackVolumeFiles(directory, this.#makingSpace(name, tar))
     }
     await this.#components.volumes.replace(name, fill, options)
     return warnings
+  }
+
+  /** @yields each chunk once the disk has space for it */
+  async *#makingSpace(name: string, tar: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+    for await (const chunk of tar) {
+      if (chunk.length > (await this.#components.diskSpace.reclaim(chunk.length))) {
+        const message = `volume ${name}: the node's disk is full; free some space there`
+        throw new SwarmError('RESOURCE_EXHAUSTED', message)
+      }
+      yield chunk
+    }
   }
 
   async #copyWhilePaused(
@@ -78,7 +84,7 @@ export class NodeVolumeFiles implements VolumeFiles {
     { files, signal }: { readonly files: AsyncIterable<Uint8Array>; readonly signal: AbortSignal },
   ): Promise<AsyncIterable<Uint8Array>> {
     const needed = await this.#components.volumes.spaceUsedBy(volume)
-    if (needed > (await bytesAboveReserve(this.#dataDirectory))) {
+    if (needed > (await this.#components.diskSpace.reclaim(needed, { signal }))) {
       const problem = `volume ${volume.name}: not enough disk space for a temporary copy`
       const hint = 'stop the containers that use it, or use --no-pause'
       throw new SwarmError('STORAGE_FULL', `${problem}; ${hint}`)

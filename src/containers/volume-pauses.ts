@@ -1,13 +1,14 @@
 /** Pauses the containers that use some volumes, so that a backup or a copy sees one moment. */
 import { stateOf } from './container-state.ts'
 import type { ContainerOperations, NodeContainer, NodeContainers } from './interfaces.ts'
+import type { TemporaryPause } from './pauses.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { NodeVolumes } from '../store/specs/local-volume.ts'
 
 export interface VolumePauseComponents {
   readonly volumes: Pick<NodeVolumes, 'users'>
   readonly containers: Pick<NodeContainers, 'list'>
-  readonly operations: Pick<ContainerOperations, 'pauseTemporarily' | 'isFrozen'>
+  readonly operations: Pick<ContainerOperations, 'pauseTemporarily'>
 }
 
 export class VolumePauses {
@@ -24,20 +25,20 @@ export class VolumePauses {
   }
 
   /**
-   * Runs `work` while the containers are paused, and returns how many there are. `stop` and `kill`
-   * resume a paused container, and a new container starts unpaused, so this is checked at the end.
-   * @throws ABORTED if a container started or stopped
+   * Runs `work` while the containers are paused, and returns how many there are. `stop`, `kill` and
+   * the keeper resume a paused container, and a new one starts unpaused, so this is checked last.
+   * @throws ABORTED if a container started, stopped or was resumed
    */
   async whilePaused(names: readonly string[], work: () => Promise<void>): Promise<number> {
     const { operations } = this.#components
     await using pauses = new AsyncDisposableStack()
     const users = await this.#users(names)
     const paused = users.filter(mayBeRunning)
-    const pausedPids = new Set(paused.map(pidOf))
+    const byPid = new Map<number | undefined, TemporaryPause>()
     const waitingIds = new Set(users.filter(isWaiting).map(({ task }) => task.id))
     for (const container of paused) {
       try {
-        pauses.use(await operations.pauseTemporarily(container))
+        byPid.set(pidOf(container), pauses.use(await operations.pauseTemporarily(container)))
       } catch (error) {
         throw isSwarmError(error, 'FAILED_PRECONDITION') ? this.#changed(names, container) : error
       }
@@ -47,7 +48,7 @@ export class VolumePauses {
       (user) => mayBeRunning(user) || (waitingIds.has(user.task.id) && !isWaiting(user)),
     )
     for (const container of [...paused, ...started]) {
-      if (pausedPids.has(pidOf(container)) && (await operations.isFrozen(container))) continue
+      if ((await byPid.get(pidOf(container))?.isIntact()) === true) continue
       throw this.#changed(names, container)
     }
     return paused.length
@@ -62,7 +63,7 @@ export class VolumePauses {
 
   #changed(names: readonly string[], { name }: NodeContainer): SwarmError {
     const problem = `container ${name} started or stopped during the ${this.#purpose}`
-    const result = 'so the copy may be inconsistent; try again'
+    const result = 'or its pause expired, so the copy may be inconsistent; try again'
     return new SwarmError('ABORTED', `volume ${names.join(', ')}: ${problem}, ${result}`)
   }
 }

@@ -12,6 +12,7 @@ import type { Logger } from '../base/log.ts'
 import { systemRandom } from '../base/random.ts'
 import { EventLog } from '../base/event-log.ts'
 import { keepReleasingMemory } from '../host/release-memory.ts'
+import { TimeFloor, kernelSynchronisedMs } from '../host/time-floor.ts'
 import { tuneV8 } from '../host/v8-flags.ts'
 import { readCgroupInfo } from '../runtime/oci/cgroup-info.ts'
 import type { AnyFeature, OpenFeature } from './feature.ts'
@@ -20,13 +21,15 @@ import type { DaemonOptions } from '../setup/daemon-options.ts'
 import { surviveDiskErrors } from '../setup/system/disk-errors.ts'
 import { NodeLimitations } from '../setup/system/limitations.ts'
 import { openLog } from '../setup/system/open-log.ts'
-import { reportReady } from '../setup/system/report-ready.ts'
+import { reportReady } from '../setup/system/notify-systemd.ts'
 import { LatestMembership } from '../node/latest-membership.ts'
 import { claimDataDirectory } from './wiring/data-directory.ts'
 import { ForwardRefs } from './wiring/forward-refs.ts'
 import { openHost, probeKernel } from './wiring/host.ts'
 import { providePrograms } from './wiring/programs.ts'
 import { probeRuntimes } from './wiring/runtimes.ts'
+import { CleanUps } from '../host/clean-ups.ts'
+import { failureOf } from '../store/tables/node-limitations.ts'
 
 type OpenFeatures = (AnyFeature & Partial<OpenFeature>)[]
 
@@ -34,6 +37,11 @@ type OpenFeatures = (AnyFeature & Partial<OpenFeature>)[]
 const EXIT_TIMEOUT_MS = 2_000
 /** The exit timeout after a failed start, whose error must first be recorded and printed. */
 const FAILURE_EXIT_TIMEOUT_MS = 10_000
+const CLEAN_UP_FAILURE = {
+  effect: 'a clean-up keeps failing',
+  advice:
+    'look for a mount, an immutable file (lsattr) or disk errors there; the node keeps retrying',
+}
 
 /** Runs the daemon until it receives a signal. @throws the error that prevented it from starting */
 export async function runDaemon(options: DaemonOptions): Promise<void> {
@@ -51,7 +59,7 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
     throw error
   })
   log.info({ dataDirectory: options.dataDirectory }, 'ready')
-  await reportReady(log)
+  await reportReady(log, options.dataDirectory)
   // A new node is about to create or join a swarm. V8 rejects code caches once it is tuned.
   await preloadMemberCode()
   tuneV8()
@@ -99,10 +107,16 @@ async function startNode(
   await using started = new AsyncDisposableStack()
   const events = new EventLog(systemClock)
   const limitations = new NodeLimitations(readCgroupInfo())
-  const base = { clock: systemClock, random: systemRandom, log, events, limitations }
+  const floor = new TimeFloor({ clock: systemClock, log, synchronisedMs: kernelSynchronisedMs })
+  const clock = { ...systemClock, floorMs: () => floor.floorMs() }
+  const common = { clock, random: systemRandom, log, events, limitations }
+  const report = (causes: readonly string[]): void =>
+    limitations.set('clean-ups', failureOf(causes, CLEAN_UP_FAILURE))
+  const base = { ...common, cleanUps: new CleanUps({ ...common, report }, options.dataDirectory) }
   const startup = { options, base, started, refs: new ForwardRefs() }
 
   const link = await claimDataDirectory(startup)
+  started.use(await floor.start(options.dataDirectory))
   await providePrograms(startup)
   // The probes mostly wait for the kernel, so they run together, while the remaining code loads.
   const membership = new LatestMembership()
@@ -135,6 +149,7 @@ async function startNode(
   await steps.resumeSwarm(startup, node)
   // The registry endpoint and the Docker-compatible API.
   await steps.openApi(startup, node, api, features)
+  started.use(steps.watchResolverFile(base, options.dataDirectory))
   started.defer(() => steps.yieldAtShutdown(node.swarm.attachment?.agent))
 
   if (host.native.type === 'loaded')

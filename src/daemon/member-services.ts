@@ -56,6 +56,7 @@ import { Confirmations } from '../node/confirmations.ts'
 import { isCutOff } from '../node/cut-off.ts'
 import type { DiskWatch } from '../host/disk-watch.ts'
 import { partnerSupport } from './wiring/standbys.ts'
+import { type CleanUpComponents } from '../host/clean-ups.ts'
 
 /**
  * Grace period at shutdown for proxied connections from clients and other nodes. It lets short
@@ -66,7 +67,7 @@ const DRAIN_MS = 1_000
 /** Timeout for opening a packet stream. Packets that wait longer are retransmitted anyway. */
 const PACKETS_TIMEOUT_MS = 2_000
 
-export interface MemberServicesComponents extends BaseComponents {
+export interface MemberServicesComponents extends BaseComponents, CleanUpComponents {
   readonly runtimes: Runtimes
   readonly disk: DiskWatch
   readonly volumes: VolumeStore
@@ -182,6 +183,8 @@ export class MemberServices implements AttachedServices {
         volumes: createStartGate({ clock, store, volumes }),
         images,
         disk: components.disk,
+        cleanUps: components.cleanUps,
+        limitations: components.limitations,
         balancers: this.#drainBarrier,
         contracts: { leases: member.leases, deadlines: components.deadlines },
         partners: partnerSupport(clock, member, () => [

@@ -59,11 +59,11 @@ const INDIRECT_VARIABLES: Readonly<Record<string, string>> = {
 
 const BLANK = /^[ \t]*(?:#.*)?\n/
 const PEM_BLOCK = /^[ \t]*(-----BEGIN ([A-Z ]+)-----\n[^]*?-----END \2-----)[ \t]*\n?/
-const KNOWN_HOST = /^[ \t]*((?:@\S+ )?\S+ (?:ssh|ecdsa|sk)-\S+ AAAA\S+).*\n/
+const KNOWN_HOST = /^[ \t]*((?:@\S+ )?\S+ (?:ssh|ecdsa|sk)-\S+ AAAA\S+)(?!\S).*\n/
 const ASSIGNMENT = /^[ \t]*(?:export[ \t]+)?(\w+)[ \t]*=[ \t]*/
 const QUOTED_VALUE = /^(?:'([^']*)'|"((?:[^"\\]|\\[^])*)")[ \t]*(?:#.*)?\n/
-const SFTP_URL = /^sftp:\/\/(?:([^/]+)@)?(\[[\da-f:]+\]|[^/:]+)(?::(\d+))?\/./i
-const SFTP_PATH = /^sftp:(?!\/\/)(?:([^:]+)@)?([^:]+):./
+const SFTP_URL = /^sftp:\/\/(?:([^/]+)@)?(\[[\da-f:]+\]|[^/:@]+)(?::(\d+))?\/./i
+const SFTP_PATH = /^sftp:(?!\/\/)(?:([^:]+)@)?([^:@]+):./
 const PORT_IN_PATH = /^sftp:(?!\/\/)[^:]+:\d+[:/]/
 
 /** @throws INVALID_ARGUMENT, with a message that begins with `subject` */

@@ -39,6 +39,11 @@ function reservedBytes(sizeBytes: number): number {
 const LOW_FRACTION = 1 / 10
 const LOW_BYTES_MAX = 5 * 1024 ** 3
 
+/** The space that a disk should have left for data that grows, and for downloads. */
+export function spareBytes(directory: string): number {
+  return Math.min(diskUsage(directory).sizeBytes * LOW_FRACTION, LOW_BYTES_MAX)
+}
+
 /** The condition ends only at this multiple of the threshold, so that it does not flap. */
 const RECOVERY_FACTOR = 1.5
 

@@ -13,6 +13,11 @@ const SEEK_DATA = 3
 const SEEK_HOLE = 4
 const AT_FDCWD = -100
 const AT_SYMLINK_NOFOLLOW = 0x100
+const FS_IOC_FIEMAP = 0xc0_20_66_0b
+const FIEMAP_EXTENT_SHARED = 0x2000n
+/** The sizes of `struct fiemap` and `struct fiemap_extent`, in 64-bit words. */
+const FIEMAP_WORDS = { header: 4, extent: 7 }
+const EXTENTS_PER_CALL = 64
 const NANOSECONDS = 1_000_000_000n
 
 const libc = koffi.load(null)
@@ -29,6 +34,7 @@ const seekCall = libc.func('int64_t lseek(int descriptor, int64_t offset, int wh
 const setTimesCall = libc.func(
   'int utimensat(int directory, const void *path, const void *times, int flags)',
 )
+const ioctlCall = libc.func('int ioctl(int descriptor, ulong request, void *argument)')
 const syncCall = libc.func('int syncfs(int descriptor)')
 
 /** An operating system error with the same shape as Node's. */
@@ -139,6 +145,29 @@ function seek(descriptor: number, offset: number, whence: number): number | unde
   if (result >= 0) return result
   if (koffi.errno() !== constants.errno.ENXIO) check(-1, 'lseek')
   return undefined
+}
+
+/** A range of bytes on a disk. */
+export type Extent = Readonly<Record<'start' | 'length', number>>
+
+/**
+ * Source: Documentation/filesystems/fiemap.rst. A file system without that call shares nothing.
+ * @yields the extents that a file shares with others
+ */
+export function* sharedExtents(descriptor: number): Generator<Extent> {
+  const { header, extent } = FIEMAP_WORDS
+  const words = new BigUint64Array(header + extent * EXTENTS_PER_CALL)
+  for (let offset = 0n, count = EXTENTS_PER_CALL; count === EXTENTS_PER_CALL;) {
+    words.set([offset, -1n, 0n, BigInt(EXTENTS_PER_CALL)])
+    if (ioctlCall(descriptor, FS_IOC_FIEMAP, words) < 0) return
+    count = Number((words[2] ?? 0n) >> 32n)
+    for (let index = 0; index < count; index++) {
+      const fields = words.subarray(header + extent * index)
+      const [logical = 0n, start, length = 0n, , , flags = 0n] = fields
+      offset = logical + length
+      if (flags & FIEMAP_EXTENT_SHARED) yield { start: Number(start), length: Number(length) }
+    }
+  }
 }
 
 /** Flushes the whole file system that holds `descriptor`. */

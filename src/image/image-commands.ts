@@ -202,6 +202,13 @@ export class LocalImageCommands implements ImageCommands {
     return await costs(new Set(image.config.rootfs.diff_ids), options)
   }
 
+  async requiredIds(): Promise<ReadonlySet<string> | undefined> {
+    const { local, retention } = this.#components
+    const required = await retention.requiredImages()
+    const images = await Promise.all([...(required ?? [])].map((digest) => local.summary(digest)))
+    return required && new Set(images.flatMap((image) => image?.id ?? []))
+  }
+
   async prune(options: Parameters<ImageCommands['prune']>[0]): Promise<PrunedImages> {
     const { local, lookup, retention, collect } = this.#components
     const needed = options.isInSwarm ? await retention.requiredImages() : new Set<Digest>()

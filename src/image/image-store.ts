@@ -70,6 +70,7 @@ import { DEFAULT_UNPACK_LIMITS, type UnpackLimits } from './unpack/layer-unpacke
 import { UnfinishedImages } from './storage/unfinished-images.ts'
 import type { BaseComponents } from '../base/components.ts'
 import { lazyPacks, lazySignatureFinder } from './lazy-parts.ts'
+import { Reclaimer } from '../host/reclaimer.ts'
 
 /**
  * Dependencies of the store. Without `peers`, the store only has the images loaded on this node.
@@ -91,6 +92,8 @@ export interface ImageComponents extends BaseComponents {
   readonly access?: ImageAccess
   /** HTTP client for registries. Defaults to `lazyTransport`. */
   readonly fetch?: Fetcher
+  /** If omitted, only images are deleted to make room for an image. */
+  readonly diskSpace?: Reclaimer
 }
 
 interface ImageOptions {
@@ -161,6 +164,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const collector = new ImageCollector({
       ...common,
       access,
+      diskSpace: components.diskSpace ?? new Reclaimer(components, directory),
       partialLayers: transfer?.exchange,
       unfinished: opened.unfinished,
       onCollection: () => this.#preparer.clearCache(),
@@ -217,9 +221,10 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     }
     const store = new ImageStore(components, parts, opened, options)
     await store.#collector.collect()
+    store.#collector.offerSpace(() => store.#names.publish())
     store.#collectorLoop = store.#collector.runPeriodically(store.#closing.signal, async () => {
       await store.endpoint.uploads.expire()
-      // Unpublish the names of images that were evicted to free disk space.
+      // Unpublish the names of images that have expired.
       await store.#names.publish()
       await store.repair()
     })
@@ -315,7 +320,9 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       yield* await publishNames(this.#names, named, options.requester)
       yield* lines
     } catch (error) {
-      await this.#collector.collect({ isDiskFull: isSwarmError(error, 'STORAGE_FULL') })
+      await this.#collector.collect()
+      // The archive cannot be read again, and its size is unknown, but the next attempt may fit.
+      if (isSwarmError(error, 'STORAGE_FULL')) await this.#collector.diskSpace.freeAll(signal)
       throw error
     }
   }
@@ -456,15 +463,8 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     return AbortSignal.any([this.#closing.signal, ...(signal === undefined ? [] : [signal])])
   }
 
-  /** Runs `work`, and retries it once if the disk was full and garbage collection freed space. */
-  async #retryIfDiskFull<T>(work: () => Promise<T>): Promise<T> {
-    try {
-      return await work()
-    } catch (error) {
-      if (!isSwarmError(error, 'STORAGE_FULL')) throw error
-      if ((await this.#collector.collect({ isDiskFull: true })) === 0) throw error
-      return await work()
-    }
+  #retryIfDiskFull<T>(work: () => Promise<T>): Promise<T> {
+    return this.#collector.retryIfFull(work, this.#closing.signal)
   }
 
   #requireRegistries(): Registries {

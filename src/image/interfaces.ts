@@ -192,6 +192,8 @@ export interface ImageCommands {
    * @throws INVALID_ARGUMENT
    */
   inspect(reference: string): Promise<ImageDetails | undefined>
+  /** Returns the IDs of the images that the swarm requires, or undefined if those are unknown. */
+  requiredIds(): Promise<ReadonlySet<string> | undefined>
   /**
    * Returns an archive that any container engine can load. A name without a tag, such as `web`,
    * selects all tags of that repository; an ID selects the image but none of its names. Content is

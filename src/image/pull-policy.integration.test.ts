@@ -136,9 +136,12 @@ test('a task whose image does not exist asks the registry less and less often', 
     t.is((await rejectionOf(store.ensure('ngnix', options))).code, 'NOT_FOUND')
     await clock.advance(5_000)
   }
-  t.is(lookups, 10)
+  t.is(lookups, 15)
   await rejectionOf(store.obtain('ngnix', {}))
-  t.is(lookups, 11, 'a build asks immediately')
+  t.is(lookups, 16, 'a build asks immediately')
+  await clock.advance(60_000)
+  await rejectionOf(store.ensure('ngnix', options))
+  t.is(lookups, 17, 'a task that has backed off always asks')
 })
 
 const HUB = { lookup: 'hub' } as const

@@ -381,6 +381,24 @@ test.serial('an inquiry that shares a connection with a link leaves it open', as
   t.deepEqual(changes, [true])
 })
 
+test.serial(
+  'a member with two addresses that keeps restarting at new ones is no clone',
+  async (t) => {
+    await using observer = await loopbackMesh()
+    const privateKeySeed = systemRandom.bytes(32)
+    for (const hosts of [[1, 2], [3, 4], [2, 1], [4], [1, 2], [3]]) {
+      const listenAddresses = hosts.map((host) => `/ip4/127.0.0.${host}/tcp/0`)
+      await using member = await loopbackMesh({ privateKeySeed, listenAddresses })
+      member.handle(unchecked('hosts'), () => Promise.resolve(hosts))
+      connectAll([observer, member])
+      await waitUntilConnected([observer, member])
+      // The response follows that to the first ping, which is what the detector sees.
+      t.deepEqual(await observer.request(member.self.nodeId, unchecked('hosts'), {}), hosts)
+      t.is(observer.peer(member.self.nodeId)?.duplicateAddresses, undefined)
+    }
+  },
+)
+
 test.serial('two machines with the same identity are distinguished from one that restarts', (t) => {
   const detector = new DuplicateDetector()
   const starts = ['first', 'second', 'first', 'second', 'third', 'fourth']

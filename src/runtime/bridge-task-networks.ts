@@ -10,7 +10,7 @@
  */
 import { existsSync } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
-import { SwarmError, isSwarmError } from '../base/errors.ts'
+import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import { subnetOf } from '../base/ipv4.ts'
 import {
   NAMESPACE_DIRECTORY,
@@ -27,6 +27,7 @@ import { hasDevice } from '../host/network-devices.ts'
 import type { Logger } from '../base/log.ts'
 import { runCommand, runToExit, runTool } from '../host/run-command.ts'
 import { readNft, runNft } from '../host/run-nft.ts'
+import { failureOf, type LimitationReporter } from '../store/tables/node-limitations.ts'
 import { cannotEncryptError } from './encryption-error.ts'
 import type { TaskNetworking, TaskNetworks } from './executor.ts'
 
@@ -60,6 +61,7 @@ interface Bridge {
 /** Creates and removes the bridge, the firewall table and the tasks' network namespaces. */
 export class BridgeTaskNetworks implements TaskNetworks {
   readonly #log: Logger
+  readonly #limitations: LimitationReporter | undefined
   readonly #options: BridgeTaskNetworksOptions
   /**
    * The current bridge. Tasks that start concurrently wait for the same `ready` promise, which an
@@ -67,7 +69,11 @@ export class BridgeTaskNetworks implements TaskNetworks {
    */
   #bridge: (Bridge & { readonly ready?: Promise<void> }) | undefined
 
-  constructor(components: { readonly log: Logger }, options: BridgeTaskNetworksOptions) {
+  constructor(
+    components: { readonly log: Logger; readonly limitations?: LimitationReporter | undefined },
+    options: BridgeTaskNetworksOptions,
+  ) {
+    this.#limitations = components.limitations
     this.#log = components.log
     this.#options = options
   }
@@ -155,6 +161,7 @@ export class BridgeTaskNetworks implements TaskNetworks {
     const exists = tables.includes(`table ip ${kernelNames(bridge.name).table}`)
     if (exists || this.#bridge !== bridge) return false
     await runNft(masqueradeScript(bridge.name, bridge.gatewayCidr, this.#options.addressPools()))
+    this.#reportNat([])
     return true
   }
 
@@ -204,14 +211,22 @@ export class BridgeTaskNetworks implements TaskNetworks {
 
   /**
    * Creates the nftables table that masquerades outbound traffic. Without it, containers still work
-   * but cannot reach outside addresses, so a failure is logged and does not fail the task.
+   * but cannot reach outside addresses, so a failure is reported and does not fail the task.
    */
   async #createTable(bridge: string, gatewayCidr: string): Promise<void> {
     try {
       await runNft(masqueradeScript(bridge, gatewayCidr, this.#options.addressPools()))
+      this.#reportNat([])
     } catch (error) {
       this.#log.warn({ err: error, bridge }, 'containers cannot reach outside addresses')
+      this.#reportNat([errorText(error)])
     }
+  }
+
+  #reportNat(causes: readonly string[]): void {
+    const effect = 'containers cannot reach outside addresses'
+    const advice = 'run skein doctor on the node, correct the cause, and restart the daemon'
+    this.#limitations?.set('nat', failureOf(causes, { effect, advice, affects: ['tasks'] }))
   }
 }
 

@@ -2,6 +2,7 @@
  * The optional parts of an executor. `Runtimes.require` reports a missing one to the user. Unless
  * noted otherwise, methods throw FAILED_PRECONDITION if the task is not running.
  */
+import type { Thaw } from '../host/keeper/keeper.ts'
 import type { Confinement } from './confinement.ts'
 import type { CheckResult, InjectedFile, TaskLimits, TaskPlan, TaskSecurity } from './task-plan.ts'
 import type {
@@ -59,6 +60,8 @@ export interface PauseCapability {
   setFrozen(directory: string, isFrozen: boolean): Promise<void>
   /** Returns false if the task is not running. */
   isFrozen(directory: string): Promise<boolean>
+  /** Returns how the keeper can resume the task, if it can. */
+  howToThaw(directory: string): Promise<Thaw | undefined>
 }
 
 /** The output of ps, with one row per process. */

@@ -146,7 +146,7 @@ async function chooseProcessExecutor(
     }
     const executor = createExecutor(mode, isGrandfathered ? level : undefined)
     try {
-      await runProbe(executor, components.random, dataDirectory)
+      await runProbe(executor, components, dataDirectory)
     } catch (error) {
       components.log.debug({ err: error, mode }, 'cannot give processes their own root directory')
       rejections.push(`${mode}: ${formatProbeError(error)}`)

@@ -7,14 +7,16 @@
  * that it contained before. A task is considered removed only once the store's index has reached
  * the record's `seenIndex`.
  */
-import { mkdir, rm } from 'node:fs/promises'
+import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { writeFileDurably } from '../base/durable-file.ts'
+import { shouldRestart } from '../store/specs/restart-policy.ts'
 import type { Task, TaskStatus } from '../store/tables/tasks.ts'
 import type { Readiness } from './health/readiness.ts'
 import { listDirectory, readJsonFile, writeJsonFile } from '../base/json-file.ts'
 import type { TaskNetworking } from './executor.ts'
 import { ignoreErrno } from '../base/errors.ts'
+import { removeTree } from '../host/files/tree-removal.ts'
 
 /** Version of the record format. Records of any other version are treated as unreadable. */
 const RECORD_VERSION = 1
@@ -47,9 +49,13 @@ export interface TaskRecord {
   readonly delayNs?: number
   /**
    * Whether the restart delay comes before the task is prepared. Set if the task's predecessor
-   * never ran.
+   * never ran, and for a backoff.
    */
   readonly isDelayedFirst?: boolean
+  /** Whether the delay is longer than the policy's, because the slot keeps failing. */
+  readonly isBackoff?: boolean
+  /** How many of the task's predecessors in a row ended soon after they had started. */
+  readonly failures?: number
   /** The image's stop signal. Set once the task's `TaskPlan` has been built. */
   readonly imageStopSignal?: string
   /** The manifest digest of the image with which the task, or its predecessor, was admitted. */
@@ -86,9 +92,11 @@ export class TaskDirectories {
     const path = join(directory, 'task.json')
     const content = { version: RECORD_VERSION, ...record }
     // Sync the record of a finished or held task. While there is no leader, only this record stops
-    // the task from running again after a reboot.
+    // the task from running again after a reboot. A task in a crash loop runs again anyway.
     const hasEnded = record.status.state === 'complete' || record.status.state === 'failed'
-    if (hasEnded || record.isHeld !== undefined)
+    const loops =
+      record.isBackoff === true && shouldRestart({ ...record.task, status: record.status })
+    if ((hasEnded && !loops) || record.isHeld !== undefined)
       await writeFileDurably(path, Buffer.from(JSON.stringify(content)))
     else await writeJsonFile(path, content)
   }
@@ -111,7 +119,7 @@ export class TaskDirectories {
 
   /** Deletes whatever the executor left in a task's directory. */
   async delete(taskId: string): Promise<void> {
-    await rm(this.path(taskId), { recursive: true, force: true })
+    await removeTree(this.path(taskId))
   }
 }
 

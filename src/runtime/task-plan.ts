@@ -54,7 +54,7 @@ export type SharedNamespaces = {
 export interface JoinedNetwork {
   readonly hostname: string
   readonly hosts: string
-  readonly resolvConf: string
+  readonly resolverPath: string
 }
 
 /** A secret or config file that is mounted read-only into a container. */
@@ -76,6 +76,7 @@ export interface TaskNetworking {
   readonly gateway: string
   /** Bridge device on the host. */
   readonly bridge: string
+  /** If empty, the task uses those of the host's servers that it can reach. */
   readonly nameservers: readonly string[]
   /** The MTU that the task's networks require. Defaults to the node's MTU. */
   readonly mtu?: number
@@ -122,6 +123,8 @@ export interface TaskExit {
   /** 0–255, where values above 128 mean a signal. Undefined if the exit was not recorded. */
   readonly exitCode: number | undefined
   readonly outOfMemory: boolean
+  /** True if the daemon killed the task because the whole node ran out of memory. */
+  readonly isEvicted?: boolean
   /**
    * True if the task ended because its node (a machine, or a container acting as one) went down.
    */

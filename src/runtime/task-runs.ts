@@ -10,7 +10,7 @@ import { readBundle } from './oci/bundle.ts'
 import { TaskFiles } from './shared/task-files.ts'
 import { listDirectory } from '../base/json-file.ts'
 
-export { replaceNameservers } from './oci/container-files.ts'
+export { readNameFile, replaceNameservers } from './shared/resolver-file.ts'
 export { classifyExit, classifyUnwatchedExit } from './shared/exit-watch.ts'
 
 export interface TaskRun {
@@ -55,6 +55,11 @@ export async function isRunAlive(directory: string): Promise<boolean> {
 /** Records that the run is about to be stopped because the machine is shutting down. */
 export function markInterrupted(directory: string): Promise<void> {
   return new TaskFiles(directory).markInterrupted()
+}
+
+/** Records that the run is about to be killed because the node has run out of memory. */
+export function markEvicted(directory: string): Promise<void> {
+  return new TaskFiles(directory).markEvicted()
 }
 
 /** Deletes the records of the last run, so that the directory can be used for another. */

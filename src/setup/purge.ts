@@ -4,7 +4,7 @@
  * directory itself. Use it after trying Skein out, or on a node whose stored data is beyond repair.
  */
 import { existsSync, statSync } from 'node:fs'
-import { mkdir, readFile, readdir, realpath, rm, rmdir } from 'node:fs/promises'
+import { mkdir, readFile, readdir, realpath, rmdir } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { chooseExecutor } from '../runtime/choose-executor.ts'
 import { SwarmError, ignoreCode, ignoreErrno } from '../base/errors.ts'
@@ -23,6 +23,7 @@ import { purgeLocalNetworks } from '../node/network/local-networks.ts'
 import { LatestMembership } from '../node/latest-membership.ts'
 import { createOptionsCipher } from '../volumes/option-encryption.ts'
 import type { BaseComponents } from '../base/components.ts'
+import { removeTree } from '../host/files/tree-removal.ts'
 
 /** How long to wait for the daemon to exit after SIGKILL. Freeing its memory can take a while. */
 const KILL_TIMEOUT_MS = 30_000
@@ -83,7 +84,7 @@ async function removeHostResources(components: Components, options: PurgeOptions
   let nodeId = await readNodeId(join(dataDirectory, 'swarm'))
   const swarm = { nodeId: () => nodeId, addressPools: () => [] }
   // No executor works on a full disk, so first delete the data that no container depends on.
-  for (const name of ['swarm', 'images/blobs']) await remove(join(dataDirectory, name))
+  for (const name of ['swarm', 'images/blobs']) await removeTree(join(dataDirectory, name))
   await using kernel = await HostKernel.probe({ ...components, swarm }, options)
   // Fall back to the node ID recorded with the host settings if the membership file is damaged,
   // or an earlier purge was interrupted.
@@ -112,7 +113,7 @@ async function removeHostResources(components: Components, options: PurgeOptions
 /** Removes the directory. A mount point or symlink is only emptied, as its owner may reuse it. */
 export async function removeDataDirectory(path: string): Promise<void> {
   const names = (await readdir(path)).filter((name) => name !== LOCK_FILE)
-  for (const name of [...names, LOCK_FILE]) await remove(join(path, name))
+  for (const name of [...names, LOCK_FILE]) await removeTree(join(path, name))
   await rmdir(path).catch(ignoreErrno('EBUSY', 'ENOTDIR'))
 }
 
@@ -129,13 +130,9 @@ export async function removeTasks(
   const directories = await Promise.all(kinds.map((kind) => directoriesIn(dataDirectory, kind)))
   for (const directory of directories.flat()) {
     await runtimes.remove(directory)
-    await remove(directory)
+    await removeTree(directory)
   }
   await runtimes.builtin.dispose()
-}
-
-function remove(path: string): Promise<void> {
-  return rm(path, { recursive: true, force: true })
 }
 
 /**

@@ -5,6 +5,7 @@
  *   volumes/.copies/NAME/identity    see `identity-file.ts`
  *   volumes/.copies/NAME/kept        the name under which a restore is keeping the old files
  *   volumes/.copies/NAME/marker      the volume is an unchanged copy
+ *   volumes/.copies/NAME/unused      a takeover kept the volume, and nothing has mounted it since
  *   volumes/.copies/NAME/scan        the chunks of its files, so that they need not be read again
  *   volumes/.copies/NAME/scan-summary  a checksum of all its files, and the digest of its manifest
  *   volumes/.copies/NAME/incoming/   a copy that is being received
@@ -15,7 +16,7 @@
  * durably removed.
  */
 import { existsSync } from 'node:fs'
-import { readdir, rm } from 'node:fs/promises'
+import { glob, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { writeFileDurably } from '../base/durable-file.ts'
 import { readJsonFile } from '../base/json-file.ts'
@@ -26,6 +27,7 @@ import type { Volume, VolumeCopy } from '../store/specs/local-volume.ts'
 import { saveIdentities, type IdentityEntry } from './identity-file.ts'
 import { Semaphore } from '../base/semaphore.ts'
 import { treeSize } from '../host/files/tree-size.ts'
+import { discardTree, type CleanUps } from '../host/clean-ups.ts'
 
 export interface CopyMarker extends VolumeCopy {
   /** A digest of the files' metadata. It reveals changes that were made directly on the host. */
@@ -36,6 +38,7 @@ export interface CopyMarker extends VolumeCopy {
 export interface KeptVolume extends Pick<Volume, 'name' | 'labels'> {
   readonly identities?: readonly IdentityEntry[]
   readonly marker?: CopyMarker | undefined
+  readonly isFromTakeover?: boolean
 }
 
 /** Creates or replaces the record of a volume whose directory exists. */
@@ -45,13 +48,15 @@ export class CopyState {
   /** The volumes directory. */
   readonly root: string
   readonly saveRecord: SaveRecord
+  readonly cleanUps: CleanUps | undefined
   /** Installations that have been committed and not finished, by volume. */
   readonly #installations = new Map<string, Lazy<void>>()
   /** Counts the possible changes to each volume that {@link watch} was called for. */
   readonly #changeCounts = new Map<string, number>()
   readonly #incomingLocks = new Map<string, Semaphore>()
 
-  constructor(root: string, saveRecord: SaveRecord) {
+  constructor(root: string, saveRecord: SaveRecord, cleanUps?: CleanUps) {
+    this.cleanUps = cleanUps
     this.root = root
     this.saveRecord = saveRecord
   }
@@ -60,7 +65,10 @@ export class CopyState {
     return join(this.root, '.copies', '.journals')
   }
 
-  path(name: string, file: 'identity' | 'kept' | 'marker' | 'scan' | 'incoming'): string {
+  path(
+    name: string,
+    file: 'identity' | 'kept' | 'marker' | 'unused' | 'scan' | 'incoming',
+  ): string {
     return join(this.root, '.copies', name, file)
   }
 
@@ -86,6 +94,14 @@ export class CopyState {
     return (await this.names()).filter((name) => existsSync(this.path(name, 'incoming')))
   }
 
+  /** Lists the temporary files of scans, which a crash leaves behind. */
+  async unfinishedScans(): Promise<readonly string[]> {
+    const paths: string[] = []
+    for await (const path of glob('.copies/*/scan*.*', { cwd: this.root }))
+      paths.push(join(this.root, path))
+    return paths
+  }
+
   /** Returns the lock that a copy holds while it receives the volume. */
   incomingLock(name: string): Semaphore {
     const lock = this.#incomingLocks.get(name) ?? new Semaphore(1)
@@ -100,7 +116,7 @@ export class CopyState {
     using held = new DisposableStack()
     held.use(await lock.take())
     const sizeBytes = await treeSize(path)
-    await rm(path, { recursive: true, force: true })
+    await discardTree(this, path)
     return sizeBytes
   }
 
@@ -124,6 +140,17 @@ export class CopyState {
 
   /** Call in the volume's queue, before anything can change its files. */
   async beforeWrite(name: string): Promise<void> {
+    await this.beforeRemove(name)
+    if (this.isUnused(name)) await removeDurably(this.path(name, 'unused'))
+  }
+
+  /** Whether a takeover has kept the volume, and nothing has mounted or replaced it since. */
+  isUnused(name: string): boolean {
+    return existsSync(this.path(name, 'unused'))
+  }
+
+  /** Like {@link beforeWrite}, but an interrupted removal does not count as a use. */
+  async beforeRemove(name: string): Promise<void> {
     await this.beforeRead(name)
     this.#countChange(name)
     if (existsSync(this.path(name, 'marker'))) await removeDurably(this.path(name, 'marker'))
@@ -153,14 +180,17 @@ export class CopyState {
   }
 
   /** Call before a volume's files are renamed to `kept.name`. */
-  async saveKept({ name, identities = [], marker }: KeptVolume): Promise<void> {
+  async saveKept({ name, identities = [], marker, isFromTakeover }: KeptVolume): Promise<void> {
     if (marker !== undefined) await this.mark(name, marker)
     await saveIdentities(this.path(name, 'identity'), identities)
+    // When a journal is replayed, the volume may have been in use under its new name.
+    if (isFromTakeover === true && !existsSync(join(this.root, name)))
+      await writeFileDurably(this.path(name, 'unused'), Buffer.alloc(0))
   }
 
   /** Deletes everything that is stored about a volume. */
   forget(name: string): Promise<void> {
-    return rm(join(this.root, '.copies', name), { recursive: true, force: true })
+    return discardTree(this, join(this.root, '.copies', name))
   }
 
   #countChange(name: string): void {

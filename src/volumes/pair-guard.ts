@@ -2,6 +2,7 @@
  * What this node's pairs know about their volumes (docs/internals/features/volume-copies.md). They
  * take over without a leader, so the replica may still name another node or an older branch.
  */
+import type { Backup } from '../store/tables/backups.ts'
 import type { Task } from '../store/tables/tasks.ts'
 
 export type PairVerdict =
@@ -9,8 +10,10 @@ export type PairVerdict =
   /** The task belongs to a pair, and the `verified` volumes hold that pair's data. */
   | { readonly type: 'paired'; readonly verified: readonly string[] }
 
-/** The caller of a method must hold the volumes exclusively. */
+/** The caller of a check must hold the volumes exclusively. */
 export interface PairGuard {
+  /** Moves the oldest kept volumes of the backup's pair to its repository, until `bytes` fit. */
+  reclaimForBackup(backup: Backup, bytes: number, signal: AbortSignal): Promise<void>
   /** Returns undefined if the replica alone decides whether the task may open the volumes. */
   beforeStart(task: Task, names: readonly string[]): Promise<PairVerdict | undefined>
   /**

@@ -30,6 +30,7 @@ import {
 import { VOLUME_NAME, type Volume, type VolumeRequest } from '../store/specs/local-volume.ts'
 import { isEmpty } from './identity-file.ts'
 import { mountsIn } from './volume-mount.ts'
+import { discardTree, type CleanUpComponents } from '../host/clean-ups.ts'
 
 type VolumeRecord = Pick<Volume, 'createdAt' | 'labels'> & { readonly sealedOptions?: string }
 
@@ -48,7 +49,7 @@ export interface OptionsCipher {
   open(ciphertext: string): Promise<string | undefined>
 }
 
-interface Components {
+interface Components extends CleanUpComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly seal: OptionsCipher
@@ -170,7 +171,7 @@ export class VolumeDirectories {
     await renameDurably(mountpoint, removed)
     await afterRename()
     await this.forgetSeeding(name)
-    await rm(removed, { recursive: true, force: true })
+    await discardTree(this.#components, removed)
   }
 
   /**

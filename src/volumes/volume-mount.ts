@@ -14,6 +14,7 @@ import { withoutPasswords, type Volume } from '../store/specs/local-volume.ts'
 import { isAtOrBelow, readMountTable } from '../host/mount-table.ts'
 import { runCommand, type CommandResult } from '../host/run-command.ts'
 import { tryCreateMemoryDirectory } from '../host/files/memory-directory.ts'
+import { removeTree } from '../host/files/tree-removal.ts'
 
 /** How long to wait for a server or a disk. */
 const MOUNT_TIMEOUT_MS = 30_000
@@ -52,7 +53,7 @@ export class VolumeMounter {
         const argv = ['mount', '--internal-only', ...access, '--fstab', fstabPath, mountpoint]
         assertSucceeded(subject, await this.#run(subject, argv))
       } finally {
-        if (memory !== undefined) await rm(memory, { recursive: true, force: true })
+        if (memory !== undefined) await removeTree(memory)
         // A power cut may also have left this file behind under an earlier release.
         await rm(fallbackPath, { force: true })
       }

@@ -6,11 +6,11 @@
  * in between, the daemon moves the old files back when it next starts.
  */
 import { existsSync } from 'node:fs'
-import { lstat, mkdir, readdir, rm } from 'node:fs/promises'
+import { lstat, mkdir, readdir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { wallTimeText } from '../base/clock.ts'
 import { setAside } from '../base/damaged-file.ts'
-import { writeFileDurably } from '../base/durable-file.ts'
+import { writeFileDurably, syncPath } from '../base/durable-file.ts'
 import { SwarmError } from '../base/errors.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import { readTextFile } from '../base/json-file.ts'
@@ -28,6 +28,7 @@ import type { VolumeDirectories } from './volume-directories.ts'
 import type { VolumeIdentities } from './volume-identities.ts'
 import { mountsIn } from './volume-mount.ts'
 import type { BaseComponents } from '../base/components.ts'
+import { discardTree, type CleanUpComponents } from '../host/clean-ups.ts'
 
 /** Leaves room for the suffix of a kept volume's name. */
 const KEPT_PREFIX_LENGTH_MAX = 200
@@ -42,7 +43,7 @@ export interface ReplaceOptions {
   readonly labels?: Volume['labels']
 }
 
-interface Components extends BaseComponents {
+interface Components extends BaseComponents, CleanUpComponents {
   readonly directories: VolumeDirectories
   readonly copies: CopyState
   readonly identities: VolumeIdentities
@@ -58,10 +59,14 @@ export class VolumeReplacements {
     this.#staging = join(components.directories.root, '.restored')
   }
 
-  /** Undoes the restores that a crash interrupted. */
+  /** Undoes the restores that a crash interrupted. Until that succeeds, a volume cannot be used. */
   async recover(): Promise<void> {
-    for (const name of await listEntries(this.#staging)) await this.#undo(name)
-    await rm(this.#staging, { recursive: true, force: true })
+    const { copies, log } = this.#components
+    for (const name of await listEntries(this.#staging)) {
+      await copies
+        .install([name], () => this.#undo(name))
+        .catch((err: unknown) => log.error({ volume: name, err }, 'could not undo a restore'))
+    }
   }
 
   /** Returns the new name of the old files, if they were kept. */
@@ -90,7 +95,8 @@ export class VolumeReplacements {
       return await this.#swap(name, staging, options)
     } finally {
       await this.#undo(name)
-      await removeDurably(staging)
+      await discardTree(this.#components, staging)
+      await syncPath(this.#staging)
       await identities.read(name)
     }
   }

@@ -12,6 +12,7 @@ import { silentLogger } from '../base/log.ts'
 import { systemRandom } from '../base/random.ts'
 import { EventLog } from '../base/event-log.ts'
 import { testRequiring } from '../base/testing/needs.ts'
+import { CleanUps } from '../host/clean-ups.ts'
 import { createOptionsCipher } from './option-encryption.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
 import { testPlan } from '../runtime/testing/test-plans.ts'
@@ -38,7 +39,7 @@ async function createFixture(t: ExecutionContext) {
     const Mounts = [{ Type: 'volume' as const, Target: '/x', ...mount }]
     return testPlan({ dataDirectory, rootfs: '/none' }, { container: { Mounts } })
   }
-  return { dataDirectory, volumes, events, open, at: pathTo, createPlan }
+  return { dataDirectory, volumes, events, open, components, at: pathTo, createPlan }
 }
 
 test('volumes from 0.1.0 are listed, and new ones keep labels and options', async (t) => {
@@ -73,6 +74,18 @@ test('volumes from 0.1.0 are listed, and new ones keep labels and options', asyn
   await reopened.prepare(await createPlan({ Source: 'old', VolumeOptions }))
   const otherPlan = await createPlan({ Source: 'other', VolumeOptions })
   await t.throwsAsync(reopened.prepare(otherPlan), { message: /plugin "nfs" not found/ })
+})
+
+test('an unfinished scan is deleted at the next start', async (t) => {
+  const { open, at: pathTo } = await createFixture(t)
+  await mkdir(pathTo('.copies/db'), { recursive: true })
+  const files = ['scan', 'scan-summary', 'scan.0a1b2c3d', 'scan-summary.0a1b2c3d']
+  for (const file of files) await writeFile(pathTo('.copies/db', file), '')
+  await open()
+  t.deepEqual(
+    files.filter((file) => existsSync(pathTo('.copies/db', file))),
+    ['scan', 'scan-summary'],
+  )
 })
 
 test('a volume is in use for as long as a task that refers to it exists', async (t) => {
@@ -227,7 +240,7 @@ test('replacing a volume’s files is atomic and fails while it is in use', asyn
   })
   await mkdir(pathTo('.restored/data'), { recursive: true })
   await open()
-  t.false(existsSync(pathTo('.restored')))
+  t.false(existsSync(pathTo('.restored/data')))
 })
 
 test('a restore that was interrupted between its renames leaves the old files', async (t) => {
@@ -240,6 +253,26 @@ test('a restore that was interrupted between its renames leaves the old files', 
   t.like(await (await open()).list(), [{ name: 'data', labels: { a: 'b' } }])
   t.deepEqual(await readdir(pathTo('data')), ['old'])
   t.false(existsSync(pathTo('deleted')), 'a volume that was being removed stays removed')
+})
+
+test('a restore that cannot be undone yet holds up only its own volume', async (t) => {
+  const { dataDirectory, volumes, components, at: pathTo } = await createFixture(t)
+  await volumes.create({ name: 'data' })
+  await writeFile(pathTo('data/old'), '1')
+  await mkdir(pathTo('.restored/data'), { recursive: true })
+  await rename(pathTo('data'), pathTo('.removed/data'))
+  const unreadable = pathTo('.copies/data/kept')
+  await mkdir(unreadable, { recursive: true })
+  let causes: readonly string[] = []
+  const report = (current: readonly string[]): void => void (causes = current)
+  await using cleanUps = new CleanUps({ ...components, report }, dataDirectory)
+  const reopened = await VolumeStore.open({ ...components, cleanUps }, dataDirectory)
+  t.regex(String(causes), /EISDIR/)
+  await reopened.create({ name: 'other' })
+  await t.throwsAsync(reopened.create({ name: 'data' }), { message: /EISDIR/ })
+  await rm(unreadable, { recursive: true })
+  await reopened.create({ name: 'data' })
+  t.deepEqual(await readdir(pathTo('data')), ['old'])
 })
 
 test('a restore whose second rename fails leaves the old files', async (t) => {

@@ -9,7 +9,7 @@ import { randomBytes } from 'node:crypto'
 import { realpath } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import { ensureEmptyDirectory, makeDirectoryDurably } from '../host/files/durable-directory.ts'
+import { makeDirectoryDurably } from '../host/files/durable-directory.ts'
 import { ignoreErrno, preconditionError, invalidArgument, SwarmError } from '../base/errors.ts'
 import {
   ANONYMOUS_LABEL,
@@ -24,6 +24,7 @@ import { treeSize } from '../host/files/tree-size.ts'
 import { runCommand } from '../host/run-command.ts'
 import { SerialQueues } from '../base/serial-queue.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
+import type { Backup } from '../store/tables/backups.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { isUnchangedCopy } from '../store/tables/volumes.ts'
 import type { EventSink } from '../base/event-log.ts'
@@ -36,21 +37,30 @@ import { VolumeReplacements, type ReplaceOptions } from './volume-replacements.t
 import { VolumeMounter, mountsIn } from './volume-mount.ts'
 import { VolumeUsers, namedVolumes } from './volume-users.ts'
 import type { BaseComponents } from '../base/components.ts'
+import { cleanUp, discardTree, type CleanUpComponents } from '../host/clean-ups.ts'
+import { listDirectory } from '../base/json-file.ts'
 
 const GENERATED_NAME_BYTES = 32
 /** Timeout for measuring a volume's size. */
 const SIZE_TIMEOUT_MS = 10 * 60_000
 
-interface Components extends BaseComponents {
+interface Components extends BaseComponents, CleanUpComponents {
   readonly seal: OptionsCipher
   readonly mounter?: VolumeMounter
   /** If omitted, no events are emitted. */
   readonly events?: EventSink | undefined
 }
 
+export interface SaveOptions {
+  readonly backup: Backup
+  readonly signal: AbortSignal
+}
+
 export class VolumeStore implements NodeVolumes {
   /** Set once this node has belonged to a pair. */
   pairs: PairGuard | undefined
+  /** Saves kept volumes in a backup's repository, and returns the snapshot's ID. Set in a swarm. */
+  saveKept: ((kept: readonly Volume[], options: SaveOptions) => Promise<string>) | undefined
   readonly copies: CopyState
   readonly identities: VolumeIdentities
   readonly replacements: VolumeReplacements
@@ -74,7 +84,11 @@ export class VolumeStore implements NodeVolumes {
     const onCreate = (name: string): void => this.#emit('create', name)
     const directories = new VolumeDirectories({ ...components, onCreate }, root)
     this.#directories = directories
-    this.copies = new CopyState(root, (name, labels) => directories.saveRecord(name, labels))
+    this.copies = new CopyState(
+      root,
+      (name, labels) => directories.saveRecord(name, labels),
+      components.cleanUps,
+    )
     const parts = { ...components, directories, copies: this.copies }
     this.identities = new VolumeIdentities(parts)
     this.replacements = new VolumeReplacements({
@@ -94,8 +108,21 @@ export class VolumeStore implements NodeVolumes {
     const store = new VolumeStore(components, await realpath(root), dataDirectory)
     await store.replacements.recover()
     // Create this directory in advance, so that a volume can be removed from a full disk.
-    await ensureEmptyDirectory(join(root, '.removed')).catch(ignoreErrno('ENOSPC', 'EDQUOT'))
+    await makeDirectoryDurably(join(root, '.removed'), 0o700).catch(ignoreErrno('ENOSPC', 'EDQUOT'))
+    for (const parent of [join(root, '.restored'), join(root, '.removed')]) {
+      for (const name of await listDirectory(parent)) {
+        const path = join(parent, name)
+        const discard = async (): Promise<void> => {
+          // These may be the volume's only files, until an interrupted restore has been undone.
+          await store.copies.beforeRead(name)
+          await discardTree(components, path)
+        }
+        // The queue keeps a retry away from the files of a restore that is in progress.
+        await cleanUp(components, path, () => store.#queues.run(name, discard))
+      }
+    }
     await store.copies.recover(components.log)
+    for (const path of await store.copies.unfinishedScans()) await cleanUp(components, path)
     await store.unmountUnused()
     return store
   }
@@ -136,7 +163,7 @@ export class VolumeStore implements NodeVolumes {
       }
       if (isExternalVolume(volume.options)) await this.#mounter.unmount(volume)
       const identity = await this.identities.read(name)
-      await this.copies.beforeWrite(name)
+      await this.copies.beforeRemove(name)
       await this.#directories.delete(volume)
       await this.copies.forget(name)
       this.identities.onRemoved(name, identity)
@@ -221,6 +248,8 @@ export class VolumeStore implements NodeVolumes {
 
   /** Like {@link prepare}, for any kind of writer. */
   async prepareFor(task: Task, writer: Writer): Promise<void> {
+    for (const mount of task.spec.ContainerSpec.Mounts ?? [])
+      if (mount.Type === 'bind') await this.#onHostPathUsed(mount.Source)
     const mounts = namedVolumes(task.spec.ContainerSpec.Mounts)
     if (mounts.length === 0) return
     // Register the use first, so that the volumes cannot be removed in the meantime.
@@ -231,6 +260,7 @@ export class VolumeStore implements NodeVolumes {
         const volume = await this.findOrCreateFor(mount)
         await this.identities.beforeWrite(name, writer)
         if (!isExternalVolume(volume.options)) return
+        await this.#onHostPathUsed(volume.options?.['device'])
         await this.#mounter.mount(volume, join(this.#root, '.records', `.${name}.mount`))
       })
     }
@@ -279,6 +309,12 @@ export class VolumeStore implements NodeVolumes {
     await this.#unmount(names.filter((name) => mounted.has(this.#directories.path(name))))
   }
 
+  /** A kept volume also counts as mounted if a host path leads into it. */
+  async #onHostPathUsed(path = ''): Promise<void> {
+    for (const name of path.split('/'))
+      if (name.includes('-kept-') && this.copies.isUnused(name)) await this.copies.beforeWrite(name)
+  }
+
   /** `mount` and `unmount` are emitted with the events of the container. */
   #emit(action: 'create' | 'destroy', name: string): void {
     this.#events?.emit({ type: 'volume', action, id: name, attributes: { driver: LOCAL_DRIVER } })
@@ -308,6 +344,8 @@ export class VolumeStore implements NodeVolumes {
     assertName(name)
     const problem = volumeOptionProblem(options)
     if (problem !== undefined) throw invalidArgument(`create ${name}: ${problem}`)
+    // An empty volume must not take the place of files that are about to be moved in.
+    await this.copies.beforeRead(name)
     const existing = await this.find(name)
     if (existing !== undefined) {
       const isSame = isDeepStrictEqual({ ...existing.options }, { ...options })

@@ -49,7 +49,11 @@ export class DevicePoller implements AsyncDisposable {
     this.#components = components
     this.#checks = new LatestTask(
       (paths) => this.#check(paths),
-      (error) => components.log.error({ err: error }, 'stopped looking for devices'),
+      (error) => {
+        components.log.error({ err: error }, 'stopped looking for devices')
+        const advice = 'restart the daemon; its log has the error'
+        components.limitations.set(TOPIC, failureOf(['devices are no longer detected'], { advice }))
+      },
     )
   }
 

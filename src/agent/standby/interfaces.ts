@@ -61,8 +61,10 @@ export interface PairCopy {
   readonly ownWrites?: Situation['ownWrites']
   /** Why copies are failing or overdue, or why this one cannot be used. */
   readonly error?: string | undefined
-  /** The volumes under which the standby has kept diverged data, for as long as they exist. */
+  /** The volumes under which the standby has kept diverged data, oldest first. */
   readonly keptAs?: readonly string[] | undefined
+  /** Describes the kept volumes that this node has recently removed to make room. */
+  readonly removal?: string | undefined
   /** On a primary: those of {@link keptAs} that the copies of this turn have set aside. */
   readonly newlyKept?: readonly string[] | undefined
   /** On a primary that yields: the partner's request, once a final copy has been made. */

@@ -8,6 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
+import type { Limitation } from '../../store/tables/node-limitations.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import { systemRandom } from '../../base/random.ts'
 import { firstMissing, testUnless } from '../../base/testing/needs.ts'
@@ -45,6 +46,7 @@ export class AgentSuite {
   readonly executors: Executor[] = []
   /** The hooks of all agents that this suite starts. */
   readonly taskHooks: TaskHook[] = []
+  readonly limitations = new Map<string, Limitation | undefined>()
   /** Prepares the volumes for all agents that this suite starts. */
   volumes: TaskVolumes | undefined
   /** Connects all agents that this suite starts to their partners. */
@@ -129,6 +131,7 @@ export class AgentSuite {
       taskHooks: this.taskHooks,
       volumes: this.volumes,
       partners: this.partners,
+      limitations: this.limitations,
       runtimes: runtimesOf(executor, dataDirectory, {
         added: [],
         cdiDirectories: [join(dataDirectory, 'cdi')],

@@ -116,7 +116,7 @@ export function taskSummary(task: Task, store: StoreView): TaskSummary {
 
 /** Removes the digest from a reference that also has a tag. */
 export function shortImage(reference: string): string {
-  return reference.replace(/(?<=:[^/@]+)@[^@]*$/, '')
+  return reference.replace(/@(?<=:[^/@]+@)[^@]*$/, '')
 }
 
 function textOrEmpty(value: unknown): string {

@@ -15,6 +15,7 @@ import type { ApiComponents } from '../components.ts'
 import { json, type Reply } from '../../http/reply.ts'
 import { flag, parameter, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
+import { withTimeLimit } from '../../base/time-limit.ts'
 
 export function containerRoutes(components: ApiComponents): readonly Route[] {
   return [
@@ -33,7 +34,11 @@ async function list(components: ApiComponents, request: ApiRequest): Promise<Rep
   )
   const isSelected = containerPredicate(components, filters, ancestors)
   const listed = await listContainers(components, (container) => all || isUp(container))
-  const selected = listed.filter(isSelected).slice(0, limit > 0 ? limit : undefined)
+  const select = () => listed.filter(isSelected)
+  // A name filter is a regular expression.
+  const matching =
+    filters.values('name').length > 0 ? withTimeLimit('name filter', select) : select()
+  const selected = matching.slice(0, limit > 0 ? limit : undefined)
   return json(
     flag(request, 'size')
       ? await withSizesJson(components, selected, request.signal)

@@ -22,7 +22,7 @@ import { Filters } from '../../http/filters.ts'
 import { ensureLocalCopy } from '../networks/unscoped-networks.ts'
 import type { ApiComponents } from '../components.ts'
 import { PRUNE_FILTERS, prunePredicate } from '../../http/prune-filters.ts'
-import { empty, json, errorJson, type Reply } from '../../http/reply.ts'
+import { empty, json, errorJson, type JsonReply, type Reply } from '../../http/reply.ts'
 import { flag, jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
 import { decodeContainerChanges, decodeContainerCreate } from './schemas/container-create.ts'
@@ -35,7 +35,7 @@ import { withNetworkOwner } from './network-owner.ts'
 export function containerCollectionRoutes(components: ApiComponents): readonly Route[] {
   return [
     route('POST', '/containers/create', 'change', (request) => create(components, request)),
-    route('POST', '/containers/prune', 'change', (request) => prune(components, request)),
+    route('POST', '/containers/prune', 'change', (request) => pruneContainers(components, request)),
   ]
 }
 
@@ -201,10 +201,10 @@ async function remove(
   return empty(204)
 }
 
-async function prune(
+export async function pruneContainers(
   { containers, clock, events, inspector, lifecycle }: ApiComponents,
   request: ApiRequest,
-): Promise<Reply> {
+): Promise<JsonReply<{ ContainersDeleted: string[]; SpaceReclaimed: number }>> {
   const filters = Filters.parse(request.query, PRUNE_FILTERS)
   const isSelected = prunePredicate(filters, clock.wallMs())
   const isPrunable = (container: NodeContainer): boolean => {

@@ -36,7 +36,7 @@ async function catalogue(components: ApiComponents): Promise<readonly CatalogueI
     const image = local.get(key)
     const names = (references.get(key) ?? [])
       .filter((reference) => !reference.startsWith('sha256:'))
-      .map((reference) => shortName(reference.replace(/@.*$/, '')))
+      .map((reference) => shortName(reference.replace(/@.*/s, '')))
     const locations = image === undefined ? locate?.([key]) : locateLocal?.(image)
     return {
       Digest: key.startsWith('sha256:') ? key : '',

@@ -184,7 +184,7 @@ export function historyJson({ id, tags, history }: ImageDetails): ImageHistoryJs
 
 /** Strips the tag and digest from a reference. */
 export function repositoryOf(reference: string): string {
-  return reference.replace(/@.*$/, '').replace(/:[^:/]*$/, '')
+  return reference.replace(/@.*/s, '').replace(/:[^:/]*$/, '')
 }
 
 function repositoryDigests(image: ImageSummary): string[] {

@@ -88,7 +88,7 @@ export function lastCopyWarnings(store: StoreView): readonly string[] {
     if (!isKnown || countLiveCopies(found) > 1) return []
     const names = imageServices.map(({ spec }) => spec.Name)
     return [
-      `image ${image.replace(/@.*$/, '')} of service ${names.join(', ')} ${describeRisk(found)}`,
+      `image ${image.replace(/@.*/s, '')} of service ${names.join(', ')} ${describeRisk(found)}`,
     ]
   })
   const omitted = warnings.length - WARNINGS_MAX

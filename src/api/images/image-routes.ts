@@ -12,7 +12,7 @@ import { imageNotFound } from '../../formats/missing-image.ts'
 import { resolveReference, isUnresolvedError } from '../services/image-pin.ts'
 import { localImageLocator } from './image-locations.ts'
 import type { ApiComponents } from '../components.ts'
-import { empty, json, errorJson, type Reply } from '../../http/reply.ts'
+import { empty, json, errorJson, type JsonReply, type Reply } from '../../http/reply.ts'
 import { PRUNE_FILTERS, prunePredicate } from '../../http/prune-filters.ts'
 import { decodeRegistryAuth } from './registry-auth.ts'
 import { flag, parameter, type ApiRequest } from '../../http/request.ts'
@@ -20,6 +20,7 @@ import { route, type Route } from '../../http/router.ts'
 import { errorLine, jsonLine, progressStream } from '../../http/progress-stream.ts'
 import type { ImageDetails, ImageSummary } from '../../image/interfaces.ts'
 import { pruneEvent } from '../../containers/local-events.ts'
+import { matchEnds, wildcardPart } from '../../formats/wildcards.ts'
 
 /** A tag or an image that was removed. */
 export interface RemovalJson {
@@ -55,7 +56,7 @@ export function imageRoutes(components: ApiComponents): readonly Route[] {
       json(historyJson(await inspectImage(components, request))),
     ),
     route('POST', '/images/{name*}/tag', 'change', (request) => tagImage(components, request)),
-    route('POST', '/images/prune', 'change', (request) => prune(components, request)),
+    route('POST', '/images/prune', 'change', (request) => pruneImages(components, request)),
     route('DELETE', '/images/{name*}', 'change', (request) => remove(components, request)),
     route('GET', '/distribution/{name*}/json', 'read', (request) =>
       distribution(components, request),
@@ -115,12 +116,10 @@ function matches(image: ImageSummary, filters: Filters): boolean {
 
 /** Docker's `reference` filter: a glob over the name with or without its tag. */
 function matchesReference(tag: string, pattern: string): boolean {
-  const source = pattern
-    .replaceAll(/[.+^$()|[\]{}\\]/g, String.raw`\$&`)
-    .replaceAll('*', '[^/]*')
-    .replaceAll('?', '[^/]')
-  const expression = new RegExp(`^${source}$`)
-  return expression.test(tag) || expression.test(repositoryOf(tag))
+  const parts = Array.from(pattern, (token) => wildcardPart(token, '/'))
+  return [tag, repositoryOf(tag)].some((name) =>
+    matchEnds(parts, name.split('')).includes(name.length),
+  )
 }
 
 /**
@@ -253,7 +252,10 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
 }
 
 /** Removes only untagged images, unless the filter `dangling=false` is set. */
-async function prune(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+export async function pruneImages(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<JsonReply<{ ImagesDeleted: RemovalJson[] | null; SpaceReclaimed: number }>> {
   const filters = Filters.parse(request.query, ['dangling', ...PRUNE_FILTERS])
   filters.requireOneOf('dangling', ['true', '1', 'false', '0'])
   const { untagged, deleted, freedBytes } = await components.imageCommands.prune({

@@ -71,7 +71,7 @@ async function push({ registries }: ApiComponents, request: ApiRequest): Promise
 /** Applies the separately sent tag or digest, which overrides a tag in the name. */
 function withTag(from: string, tag: string): string {
   if (tag.startsWith('sha256:')) return `${from}@${tag}`
-  const hasTag = from.includes('@') || /:[^/]*$/.test(from)
+  const hasTag = from.includes('@') || /:[^/:]*$/.test(from)
   if (tag !== '') return hasTag ? from.replace(/:[^/:@]*$/, `:${tag}`) : `${from}:${tag}`
   if (hasTag) return from
   const advice = `specify one, such as ${from}:latest`

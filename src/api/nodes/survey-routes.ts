@@ -60,7 +60,7 @@ function storageJson(
   const namesOf = (digest: string): readonly string[] =>
     used
       .filter((image) => image.endsWith(`@${digest}`))
-      .map((image) => shortName(image.replace(/@.*$/, '')))
+      .map((image) => shortName(image.replace(/@.*/s, '')))
   return {
     AgeMs: ageMs,
     DiskUsedBytes: reading.disk.usedBytes,

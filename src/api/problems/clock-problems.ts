@@ -1,13 +1,33 @@
-/** Finds the nodes whose wall clocks differ from the rest of the swarm. */
+/** Finds the nodes whose wall clocks differ from the rest of the swarm, or have gone back. */
+import { EARLIEST_TIME_MS, isClockBehind, type Clock } from '../../base/clock.ts'
 import type { ClockOffset } from '../../cluster/interfaces.ts'
 import { durationText } from '../../formats/quantity.ts'
+import type { Node } from '../../store/tables/nodes.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Problem } from './problem.ts'
 
 const SKEW_MS_MAX = 10_000
 
-/** A clock that shows an earlier time has never been set. */
-const EARLIEST_MS = Date.UTC(2025, 0)
+/** This node's own record may be out of date, so `own` takes its place. */
+export function floorProblems(
+  nodes: readonly Node[],
+  own: { readonly nodeId: string; readonly clock: Clock },
+): Problem[] {
+  const isBehind = ({ id, status, description }: Node): boolean =>
+    id === own.nodeId
+      ? isClockBehind(own.clock)
+      : status.state === 'ready' && description.isClockBehind === true
+  return nodes.filter(isBehind).map(({ id, description: { hostname } }) => ({
+    Kind: 'clock-behind',
+    SubjectID: id,
+    Subject: hostname,
+    State: 'at risk',
+    Reason: 'its clock has gone back, so its schedules continue from the last time that it knew',
+    Advice:
+      `give ${hostname} a time server, or set its clock with date --set; if the clock is right, ` +
+      'delete the file time-floor in its data directory and restart the daemon',
+  }))
+}
 
 /**
  * The reference is the median of the clocks that are set, so that every manager names the same
@@ -21,7 +41,7 @@ export function clockProblems(
 ): Problem[] {
   const own = { nodeId, aheadMs: 0, errorMs: 0 }
   const clocks = [own, ...peers].toSorted((a, b) => a.aheadMs - b.aheadMs)
-  const set = clocks.filter(({ aheadMs }) => nowMs + aheadMs >= EARLIEST_MS)
+  const set = clocks.filter(({ aheadMs }) => nowMs + aheadMs >= EARLIEST_TIME_MS)
   const trusted = set.length > 0 ? set : clocks
   const reference = trusted[Math.floor(trusted.length / 2)] ?? own
   const nameOf = ({ nodeId: id }: ClockOffset): string =>

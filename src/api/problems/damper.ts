@@ -19,7 +19,13 @@
 import { backoffMs } from '../../base/backoff.ts'
 import type { Alert as StoredAlert } from '../../store/tables/alerts.ts'
 import { redactError, redactFailedCommand } from '../access/reader-view.ts'
-import { STANDBY_ROLLBACK, UNCLEAN_RESTART, withIncluded, type Problem } from './problem.ts'
+import {
+  STANDBY_DATA_REMOVED,
+  STANDBY_ROLLBACK,
+  UNCLEAN_RESTART,
+  withIncluded,
+  type Problem,
+} from './problem.ts'
 import { isOutage } from './severity.ts'
 
 /** Upper limit for the doubled delay before an alert ends. */
@@ -191,7 +197,9 @@ export class Damper {
         awaitedTask: problem.awaitedTask,
       }
       candidates.set(key, candidate)
-      const hasHappened = problem.kind === UNCLEAN_RESTART || problem.kind === STANDBY_ROLLBACK
+      const hasHappened = [UNCLEAN_RESTART, STANDBY_ROLLBACK, STANDBY_DATA_REMOVED].includes(
+        problem.kind,
+      )
       const remainingMs = hasHappened ? 0 : this.#waitMs(problem) - candidate.balanceMs
       if (remainingMs > 0) {
         nextInMs = Math.min(nextInMs, remainingMs)

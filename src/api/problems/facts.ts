@@ -44,6 +44,8 @@ export interface NodeFacts {
   readonly unlockProblem?: string | undefined
   /** Daemon only: what has yet to leave the node, if it is drained. */
   readonly drain?: Pick<DrainJson, 'Tasks' | 'Moving' | 'Waiting'> | undefined
+  /** Daemon only: the addresses of two machines that both run as this node. */
+  readonly duplicateAddresses?: readonly string[] | undefined
   /** Daemon only. */
   readonly identityProblem?: string | undefined
 }

@@ -147,7 +147,7 @@ function problemIdentity(
   users: readonly ImageUse[],
 ): Pick<Problem, 'Kind' | 'SubjectID' | 'Subject'> {
   const [image = ''] = users.map((use) => templateOf(use).ContainerSpec.Image)
-  const name = image.replace(/(?<=.)@.*$/, '')
+  const name = image.replace(/(?<=.)@.*/s, '')
   return { Kind: 'last-image-copy', SubjectID: imageKey(image), Subject: name }
 }
 

@@ -12,6 +12,7 @@ import { imageCopyId, type CopyState } from '../../store/tables/image-copies.ts'
 import type { Limitation } from '../../store/tables/node-limitations.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
 import { nodeDraft, serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
 import { HIDDEN } from '../../http/callers.ts'
 import { testLoops } from '../../store/testing/loops.ts'
 import { redactError, redactReply } from '../access/reader-view.ts'
@@ -334,6 +335,36 @@ test('a node that has left is advised to join again, because it is still running
     problems()[0]?.Advice,
     'to use the machine again, join it as a new node; to remove this entry: skein node rm --force host-n1',
   )
+})
+
+test('a cloned node is a problem on a manager, and on the node itself', async (t) => {
+  const { sources, problems, kinds } = await start(2)
+  const duplicateAddresses = ['192.0.2.1', '192.0.2.2']
+  const linkState = (id: string) => (id === 'n1' ? { duplicateAddresses } : {})
+  Object.assign(sources.swarm, { linkState })
+  t.like(problems(), [{ Kind: 'node-cloned', SubjectID: 'n1' }])
+  t.regex(problems()[0]?.Reason ?? '', /at 192\.0\.2\.1 and 192\.0\.2\.2/)
+  const status = { ...sources.swarm.status(), nodeId: 'n1', controlAvailable: false }
+  Object.assign(sources.swarm, { status: () => status })
+  t.is(kinds(), 'node-cloned')
+})
+
+test('a lost quorum names only the stopped work that the swarm has', async (t) => {
+  const { swarm, sources, problems, create } = await start(2)
+  swarm.updateNode('n1', ({ spec }) => ({ spec: { ...spec, Role: 'manager' } }))
+  const reachability = (id: string) => (id === 'n0' ? 'reachable' : 'unreachable')
+  Object.assign(sources.swarm, { reachability, leaderId: () => undefined })
+  const reason = (): string => problems().find(({ Kind }) => Kind === 'quorum-lost')?.Reason ?? ''
+  t.regex(reason(), /cannot be changed from here$/)
+  const Labels = { 'skein.schedule': '0 3 * * *' }
+  await create({ ...serviceSpec('nightly'), Labels, Mode: { ReplicatedJob: {} } })
+  t.regex(reason(), /from here; scheduled jobs have stopped/)
+  const spec = { Name: 'shop', Source: '/media/shop', Schedule: '', Timezone: '' }
+  const sealed = { id: 'shop', keyId: 'key', box: new Uint8Array(1) }
+  const status = { answered: 0, revision: 0, failed: [] }
+  const object = { ...sealed, spec, revision: 1, request: { serial: 0 }, status }
+  swarm.write([{ type: 'create', table: 'channels', object } as unknown as Action])
+  t.regex(reason(), /from here; scheduled jobs and updates from channels have stopped/)
 })
 
 test("invalid identities come from a node's report, and from this node's own state", async (t) => {

@@ -15,9 +15,10 @@ import { describeFeatures } from '../feature.ts'
 import type { Unconfirmed } from '../../cluster/interfaces.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { LocalFacts } from './facts.ts'
-import { leaderUnreachable, nodeProblems } from './node-problems.ts'
+import { workOfLeader } from './leader-work.ts'
+import { cloneProblems, leaderUnreachable, nodeProblems } from './node-problems.ts'
 import { unconfirmedProblems } from './unconfirmed-problems.ts'
-import { clockProblems } from './clock-problems.ts'
+import { clockProblems, floorProblems } from './clock-problems.ts'
 import { repairProblems, targetSummary } from './repair-problems.ts'
 import { ownHeldTasks, standbyView } from '../standbys/standby-view.ts'
 import { heldProblems } from './held-problems.ts'
@@ -51,13 +52,23 @@ export function statusReport(components: ProblemSources, unconfirmed?: Unconfirm
   const self = store?.get('nodes', nodeId)
   const isActive = state === 'active' && failure === undefined
   const contact = isActive ? contactProblems(components, local, self, unconfirmed) : []
+  const clones = self ? cloneProblems(nodeFacts(self, components.swarm)) : []
   const limits = store && self ? limitationProblems(components, store, [self]) : []
+  const behind = floorProblems(self ? [self] : [], { nodeId, clock: components.clock })
   const held = store ? heldProblems(store, ownHeldTasks(components)) : []
   const { standbys, problems } = standbyView(components).report()
   return {
     ...report,
     ...(standbys.length > 0 && { Standbys: standbys }),
-    Problems: [...report.Problems, ...contact, ...limits, ...held, ...mergeProblems(problems)],
+    Problems: [
+      ...report.Problems,
+      ...clones,
+      ...contact,
+      ...behind,
+      ...limits,
+      ...held,
+      ...mergeProblems(problems),
+    ],
   }
 }
 
@@ -132,12 +143,14 @@ function swarmFacts(
     services,
     moreNodeProblems: [
       ...repairProblems(store),
+      ...floorProblems(store.list('nodes'), { nodeId, clock }),
       ...clockProblems(store, offsets ?? [], { nodeId, nowMs: clock.wallMs() }),
       ...unconfirmedProblems(components, store.list('nodes'), unconfirmed),
       ...limitationProblems(components, store, store.list('nodes')),
     ],
     imageProblems: images,
     standbys,
+    leaderWork: () => workOfLeader(store),
     checks: [
       { isCause: true, problems: holds },
       { problems },

@@ -1,5 +1,5 @@
 /** Finds the problems of nodes, of their disks, and of the managers' quorum. */
-import { byName } from '../../base/wording.ts'
+import { byName, nameList } from '../../base/wording.ts'
 import { LEFT_MESSAGE } from '../../store/tables/nodes.ts'
 import type { LocalFacts, NodeFacts } from './facts.ts'
 import { isWaitingToJoin, since, type Problem } from './problem.ts'
@@ -87,8 +87,8 @@ export function leaderUnreachable({ Swarm }: LocalFacts): Problem {
   return { Kind: 'no-leader', ...MANAGERS, State: 'unknown', Reason, Advice }
 }
 
+/** Returns the problems of managers that have a quorum. */
 export function quorumProblems(quorum: Quorum, nodeCount: number, nowMs: number): Problem[] {
-  if (quorum.tolerance < 0) return [quorumLost(quorum)]
   return [
     ...(quorum.tolerance === 0 && nodeCount > 1 ? [quorumAtRisk(quorum, nodeCount, nowMs)] : []),
     ...(quorum.leader === undefined ? [NO_LEADER] : []),
@@ -99,10 +99,12 @@ export function quorumProblems(quorum: Quorum, nodeCount: number, nowMs: number)
  * This node cannot tell whether the other managers are down or merely unreachable from here.
  * Forcing a new cluster while they still have a quorum would split the swarm.
  */
-function quorumLost({ unreachable }: Quorum): Problem {
+export function quorumLost({ unreachable }: Quorum, leaderWork: readonly string[]): Problem {
+  const work = nameList(leaderWork, Infinity)
   const Reason =
     `this node cannot reach a majority of the managers${unreachableText(unreachable)}; ` +
-    'services keep running, but the swarm cannot be changed from here'
+    'services keep running, but the swarm cannot be changed from here' +
+    (work === '' ? '' : `; ${work} have stopped, unless the other managers have a quorum`)
   const Advice =
     "check this node's network, and run skein status on another manager; " +
     'if the managers are down, start them; ' +
@@ -160,7 +162,20 @@ export function nodeProblems(node: NodeFacts, context: NodeContext): Problem[] {
     ...identityProblems(subject, node.identityProblem),
   ]
   // The store records when the node last changed, but not which field did.
-  return problems.map((found) => ({ ...found, ...since(context.nowMs, [node.UpdatedAt]) }))
+  const dated = problems.map((found) => ({ ...found, ...since(context.nowMs, [node.UpdatedAt]) }))
+  return [...cloneProblems(node), ...dated]
+}
+
+export function cloneProblems({ ID, Description, duplicateAddresses }: NodeFacts): Problem[] {
+  if (duplicateAddresses === undefined) return []
+  const subject = { SubjectID: ID, Subject: Description.Hostname }
+  const Reason =
+    `two machines run as this node, at ${duplicateAddresses.join(' and ')}, because one has a ` +
+    "copy of the other's disk; its tasks may run on both, each with its own data"
+  const Advice =
+    'on the machine where skein status reports a Raft error, or else on the copy: ' +
+    'skein swarm leave --force; it keeps its volumes, and can join again as a new node'
+  return [{ Kind: 'node-cloned', ...subject, State: 'cloned', Reason, Advice }]
 }
 
 function stateProblem(

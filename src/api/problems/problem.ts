@@ -12,7 +12,9 @@ export const PROBLEM_KINDS = [
   'site-offline',
   'site-unconfirmed',
   'clock-skew',
+  'clock-behind',
   'node-down',
+  'node-cloned',
   'node-unconfirmed',
   'node-refuses-tasks',
   'node-unavailable',
@@ -34,6 +36,7 @@ export const PROBLEM_KINDS = [
   'standby-unready',
   'standby-copy-failing',
   'standby-data-kept',
+  'standby-data-removed',
   'standby-rollback',
   'standby-copy-old',
   'task-held',
@@ -58,6 +61,9 @@ export const UNCLEAN_RESTART = 'unclean-restart'
 
 /** The kind of problem whose alert begins immediately, because writes have left a service. */
 export const STANDBY_ROLLBACK = 'standby-rollback'
+
+/** So does this one, because such writes have been deleted from their node. */
+export const STANDBY_DATA_REMOVED = 'standby-data-removed'
 
 export interface Problem {
   /** The kind of problem, such as `policy-violation`. */

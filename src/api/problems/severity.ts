@@ -1,12 +1,13 @@
 /** How serious each kind of problem is, for alerts and the timeline. */
 
-/** The kinds that mean that something is out of service. */
+/** The kinds that mean that something is out of service, or that data is being lost. */
 const CRITICAL_KINDS: ReadonlySet<string> = new Set([
   'quorum-lost',
   'no-leader',
   'node-error',
   'site-offline',
   'node-down',
+  'node-cloned',
   'crash-loop',
   'replicas-missing',
   'standby-copy-old',

@@ -6,6 +6,7 @@ import {
   localProblems,
   managerErrors,
   nodeProblems,
+  quorumLost,
   quorumOf,
   quorumProblems,
   type Quorum,
@@ -59,6 +60,8 @@ export interface SwarmFacts {
   readonly imageProblems: readonly Problem[]
   readonly standbys?: readonly StandbyJson[]
   readonly checks?: readonly CheckResult[]
+  /** Lists the kinds of work that stop without a quorum, as plural nouns. */
+  readonly leaderWork?: () => readonly string[]
 }
 
 /** Builds the report for a manager. */
@@ -66,7 +69,9 @@ export function swarmReport(local: LocalFacts, facts: SwarmFacts, nowMs: number)
   const quorum = quorumOf(facts.nodes)
   const hasQuorum = quorum.tolerance >= 0
   const report = replicaReport(facts, { quorum, hasQuorum, nowMs })
-  const managerProblems = quorumProblems(quorum, facts.nodes.length, nowMs)
+  const managerProblems = hasQuorum
+    ? quorumProblems(quorum, facts.nodes.length, nowMs)
+    : [quorumLost(quorum, facts.leaderWork?.() ?? [])]
   return { ...report, Problems: [...managerErrors(local), ...managerProblems, ...report.Problems] }
 }
 

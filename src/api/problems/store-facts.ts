@@ -52,12 +52,14 @@ export function localFacts(components: ProblemSources): LocalFacts {
 }
 
 export function nodeFacts(node: Node, swarm: Swarm): NodeFacts {
+  const link = swarm.linkState?.(node.id)
   return {
     ID: node.id,
     UpdatedAt: node.meta.updatedAt,
     Spec: node.spec,
     Description: { Hostname: node.description.hostname },
-    Status: nodeStatusJson(node, swarm.linkState?.(node.id)),
+    Status: nodeStatusJson(node, link),
+    duplicateAddresses: link?.duplicateAddresses,
     ManagerStatus: isStillManager(node)
       ? { Leader: swarm.leaderId() === node.id, Reachability: swarm.reachability(node.id) }
       : undefined,

@@ -2,6 +2,7 @@
  * Groups tasks by slot and interprets each slot's history. For a global service, the node acts as
  * the slot.
  */
+import { delayMsIn } from '../../store/specs/restart-backoff.ts'
 import { restartDelayNs } from '../../store/specs/restart-policy.ts'
 import type { ServiceFacts, TaskFacts } from './facts.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
@@ -192,7 +193,8 @@ function lifetimeMs(task: TaskFacts, previous: TaskFacts | undefined): number {
   const isRestart =
     previous !== undefined && previous.NodeID === task.NodeID && hasCrashed(previous)
   const since = isRestart ? previous.Status.Timestamp : task.CreatedAt
-  const delayMs = restartDelayNs(task.Spec.RestartPolicy) / NS_PER_MS
+  const delayMs =
+    delayMsIn(task.Status.Message) ?? restartDelayNs(task.Spec.RestartPolicy) / NS_PER_MS
   return Date.parse(task.Status.Timestamp) - Date.parse(since) - delayMs || 0
 }
 

@@ -41,6 +41,6 @@ function chooseLookup(components: ApiComponents, image: string): TaskSpec['Image
 /** Removes the differences that clients introduce when they pin or normalise an image name. */
 export function imageName(image: string): string {
   const [name = '', digest] = image.replace(/^library\//, '').split('@')
-  if (/:[^/]+$/.test(name)) return name
+  if (/:[^/:]+$/.test(name)) return name
   return digest === undefined ? `${name}:latest` : `${name}@${digest}`
 }

@@ -23,7 +23,7 @@ export const RESOLVE_TIMEOUT_MS = 5000
 export const IMAGE_ID = /^(sha256:)?[0-9a-f]{64}$/
 
 /** Matches a tag. It does not match a registry's port, because a port is followed by a path. */
-const TAG = /:[^/]+$/
+const TAG = /:[^/:]+$/
 
 /** A tagged name followed by its digest, as the docker CLI sends it. */
 const PINNED_NAME = /^(.+:[^/:@]+)@(sha256:[0-9a-f]{64})$/

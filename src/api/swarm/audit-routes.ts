@@ -171,7 +171,7 @@ function violationJson(report: ViolationReport): ViolationJson {
 
 /** Returns the object's name, shortening images to their familiar form: `web:1`. */
 function nameOf({ table, name }: AuditedChange): string {
-  if (table === 'imageCopies') return name.replace(/@.*$/, '')
+  if (table === 'imageCopies') return name.replace(/@.*/s, '')
   return table === 'imageNames' ? shortName(name) : name
 }
 

@@ -10,11 +10,14 @@ import { route, type Route } from '../../http/router.ts'
 import type { ListedContainer, ContainerJson } from '../containers/container-list-json.ts'
 import { listContainers, withSizesJson } from '../containers/container-routes.ts'
 import type { BuildCacheJson } from './build-cache-json.ts'
+import { onAnyNode } from '../volumes/any-node.ts'
+import { heldVolumes } from '../volumes/volume-routes.ts'
 
 /** The response to `GET /system/df`. Sizes are in bytes, and -1 means unknown. */
 export interface DiskUsageJson extends BuildCacheJson {
   readonly LayersSize: number
-  readonly Images: readonly ImageJson[] | null
+  /** `SkeinRequired` marks an image that a prune keeps for a service, a standby or a rollback. */
+  readonly Images: readonly (ImageJson & { readonly SkeinRequired?: true })[] | null
   readonly Containers: readonly ContainerJson[] | null
   readonly Volumes: readonly VolumeJson[] | null
 }
@@ -22,7 +25,7 @@ export interface DiskUsageJson extends BuildCacheJson {
 const KINDS = ['container', 'image', 'volume', 'build-cache'] as const
 
 export function diskUsageRoutes(components: ApiComponents): readonly Route[] {
-  return [route('GET', '/system/df', 'read', (request) => diskUsage(components, request))]
+  return onAnyNode(route('GET', '/system/df', 'read', (request) => diskUsage(components, request)))
 }
 
 async function diskUsage(
@@ -42,7 +45,9 @@ async function diskUsage(
       ? await imagesUsage(components, containers, apiVersion)
       : { LayersSize: 0, Images: null }),
     Containers: includes('container') ? await withSizesJson(components, containers, signal) : null,
-    Volumes: includes('volume') ? await volumesUsage(components.volumes) : null,
+    Volumes: includes('volume')
+      ? await volumesUsage(components.volumes, heldVolumes(components))
+      : null,
     ...(includes('build-cache')
       ? ((await components.features.find((feature) => feature.buildCache)?.buildCache?.()) ?? {
           BuildCache: null,
@@ -58,12 +63,15 @@ async function imagesUsage(
   apiVersion: string,
 ): Promise<Pick<DiskUsageJson, 'LayersSize' | 'Images'>> {
   const { totalBytes, images } = await measureImages(components)
+  const isInSwarm = components.swarm.status().state !== 'inactive'
+  const required = isInSwarm ? await components.imageCommands.requiredIds() : new Set()
   return {
     LayersSize: totalBytes,
     Images: images.map((image) => ({
       ...imageJson(image, apiVersion),
       ...namesJson(image),
       SharedSize: image.sharedBytes,
+      ...(required?.has(image.id) !== false && { SkeinRequired: true as const }),
       Containers: containers.filter((container) => container.image?.id === image.id).length,
     })),
   }

@@ -86,7 +86,7 @@ function imageReferences({ type, id, attributes }: NodeEvent): readonly string[]
   return references.flatMap((reference) => {
     if (reference === undefined) return []
     const repository = reference
-      .replace(/(?::[^:/@]+)?(?:@.+)?$/, '')
+      .replace(/(?::[^:/@]+)?(?:@.+)?$/s, '')
       .replace(/^docker\.io\/(?:library\/)?/, '')
     return [reference, repository]
   })

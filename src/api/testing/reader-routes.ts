@@ -16,7 +16,7 @@ const CORE = `
   /skein/services/{id}/last-update /skein/stacks/{name}/definition
   /skein/stacks/{name}/logs /skein/stacks/{name}/deployments /skein/deployments/{id}
   /skein/stats /skein/stats/history
-  /skein/mesh /skein/nodes/{id}/storage /skein/images
+  /skein/mesh /skein/nodes/{id}/storage /skein/nodes/{node}/system/df /skein/images
   /skein/volumes /skein/volumes/{name}/locations /skein/nodes/{node}/volumes
   /skein/nodes/{node}/volumes/{name} /skein/nodes/{node}/volumes/{name}/locations
   /plugins /plugins/{name*}/json

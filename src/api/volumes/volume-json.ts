@@ -51,14 +51,20 @@ export function isStoredLocally({ options = {} }: Volume): boolean {
   return Object.keys(options).length === 0
 }
 
-/** Builds `Volumes` of `GET /system/df`: each volume with its size and number of containers. */
-export async function volumesUsage(volumes: NodeVolumes): Promise<readonly VolumeJson[]> {
+/**
+ * Builds `Volumes` of `GET /system/df`: each volume with its size and number of containers. Clients
+ * call a volume without references reclaimable, so one that is held has at least one.
+ */
+export async function volumesUsage(
+  volumes: NodeVolumes,
+  isHeld: (volume: Volume) => boolean,
+): Promise<readonly VolumeJson[]> {
   const users = await volumes.users()
   const listed: VolumeJson[] = []
   // Measure the volumes one at a time, because each measurement walks all of a volume's files.
   for (const volume of (await volumes.list()).filter(isStoredLocally)) {
     const Size = await volumes.sizeOf(volume)
-    const usage = { Size, RefCount: users(volume.name).length }
+    const usage = { Size, RefCount: Math.max(users(volume.name).length, Number(isHeld(volume))) }
     listed.push({ ...volumeJson(volume), UsageData: usage })
   }
   return listed

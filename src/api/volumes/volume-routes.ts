@@ -1,6 +1,6 @@
 /** The `/volumes*` routes. They serve this node's volumes, whether or not it is in a swarm. */
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { ANONYMOUS_LABEL, LOCAL_DRIVER } from '../../store/specs/local-volume.ts'
+import { SwarmError, catching, isSwarmError } from '../../base/errors.ts'
+import { ANONYMOUS_LABEL, LOCAL_DRIVER, nameBeforeKept } from '../../store/specs/local-volume.ts'
 import type { NodeVolumes, Volume } from '../../store/specs/local-volume.ts'
 import {
   describeUpdate,
@@ -13,7 +13,7 @@ import { isStoredLocally, volumeJson } from './volume-json.ts'
 import { Filters } from '../../http/filters.ts'
 import type { ApiComponents } from '../components.ts'
 import { prunePredicate } from '../../http/prune-filters.ts'
-import { empty, json, errorJson, type Reply } from '../../http/reply.ts'
+import { empty, json, errorJson, type JsonReply, type Reply } from '../../http/reply.ts'
 import { flag, jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
 import { decodeVolumeRequest } from './volume-schema.ts'
@@ -26,7 +26,7 @@ const VOLUME_FILTERS = ['dangling', 'driver', 'label', 'name'] as const
 const PRUNE_FILTERS = ['all', 'label', 'label!'] as const
 
 /** From this API version on, `prune` removes only anonymous volumes by default. */
-const PRUNES_ANONYMOUS_SINCE = '1.42'
+export const PRUNES_ANONYMOUS_SINCE = '1.42'
 
 const TRUE_VALUES: ReadonlySet<string> = new Set(['1', 't', 'T', 'true', 'TRUE', 'True'])
 const FALSE_VALUES: ReadonlySet<string> = new Set(['0', 'f', 'F', 'false', 'FALSE', 'False'])
@@ -39,7 +39,7 @@ export function volumeRoutes(components: Components): readonly Route[] {
       const volumeRequest = decodeVolumeRequest(await jsonBody(request))
       return json(volumeJson(await volumes.create(volumeRequest)), 201)
     }),
-    route('POST', '/volumes/prune', 'change', (request) => prune(components, request)),
+    route('POST', '/volumes/prune', 'change', (request) => pruneVolumes(components, request)),
     ...onAnyNode(
       route('GET', '/volumes/{name}', 'read', async (request) => {
         const name = parameter(request, 'name')
@@ -88,6 +88,19 @@ function serviceVolumes(components: Components): (name: string) => boolean {
   throw new SwarmError('UNAVAILABLE', message)
 }
 
+/** Whether a volume belongs to a service, or is a copy or a kept volume, even while unmounted. */
+export function heldVolumes(components: Components): (volume: Volume) => boolean {
+  const isOfService = catching(
+    () => serviceVolumes(components),
+    (error) => {
+      if (!isSwarmError(error, 'UNAVAILABLE')) throw error
+      return () => true
+    },
+  )
+  return ({ name, copy }) =>
+    copy !== undefined || nameBeforeKept(name) !== undefined || isOfService(name)
+}
+
 async function remove(components: Components, request: ApiRequest): Promise<Reply> {
   const { volumes } = components
   const name = parameter(request, 'name')
@@ -104,7 +117,10 @@ async function remove(components: Components, request: ApiRequest): Promise<Repl
   return empty(204)
 }
 
-async function prune(components: Components, request: ApiRequest): Promise<Reply> {
+export async function pruneVolumes(
+  components: Components,
+  request: ApiRequest,
+): Promise<JsonReply<{ VolumesDeleted: string[]; SpaceReclaimed: number }>> {
   const { volumes } = components
   const filters = Filters.parse(request.query, PRUNE_FILTERS)
   const includesNamed =

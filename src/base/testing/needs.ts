@@ -44,6 +44,7 @@ const PROBES = {
     ),
   'docker-registry': () => commandError('docker-registry', '--version'),
   buildah: () => commandError('buildah', '--version'),
+  python: () => commandError('/usr/bin/python3', '--version'),
   'docker-py': () => commandError('/usr/bin/python3', '-c', 'import docker'),
   conmon: () => commandError('conmon', '--version'),
   journald: () =>
@@ -51,6 +52,8 @@ const PROBES = {
   runc: () => commandError('runc', '--version'),
   runsc: () => commandError('runsc', '--version'),
   restic: () => commandError('restic', 'version'),
+  xfs: () => commandError('mkfs.xfs', '-V'),
+  btrfs: () => commandError('mkfs.btrfs', '--version'),
   keepalived: () => commandError('keepalived', '--version'),
   skopeo: () => commandError('skopeo', '--version'),
   openssl: () => commandError('openssl', 'version'),

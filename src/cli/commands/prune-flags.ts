@@ -4,12 +4,14 @@ import { FILTER_FLAG, type Flag } from '../parser/command.ts'
 /** `--filter` has no shorthand here, because Docker uses `-f` for `--force`. */
 const { short: _short, ...longFilter } = FILTER_FLAG
 
+export const PRUNE_FILTER_FLAG: Flag = longFilter
+
 export const PRUNE_FLAGS: readonly Flag[] = [
-  longFilter,
+  PRUNE_FILTER_FLAG,
   {
     name: 'force',
     short: 'f',
     kind: 'boolean',
-    help: 'Do not prompt for confirmation (Skein never prompts)',
+    help: 'Do not prompt for confirmation (this command never prompts)',
   },
 ]

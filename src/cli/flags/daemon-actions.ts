@@ -6,6 +6,8 @@ export const ACTION_FLAGS: readonly Flag[] = Object.entries({
     'Install and start the daemon as a systemd service, save the other options in ' +
     '/etc/default/skein, then exit',
   force: 'With --install, replace the executable of the Debian package',
+  'hardware-watchdog':
+    'With --install, have systemd use the hardware watchdog, which resets a machine that hangs',
   uninstall:
     'Stop and remove the systemd service, then exit. Containers keep running and the data is ' +
     'kept, unless you add --purge, which also deletes the settings and the executable',

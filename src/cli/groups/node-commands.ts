@@ -171,7 +171,7 @@ export const system: Group = {
   short: 'Manage Skein',
   entries: {
     df: {
-      short: 'Show the disk usage of this node',
+      short: 'Show the disk usage of this node or of all nodes',
       load: async () => (await import('../commands/system/disk-usage.ts')).diskUsage,
     },
     'dial-stdio': {
@@ -185,6 +185,10 @@ export const system: Group = {
     info: {
       short: 'Display system-wide information',
       load: async () => (await import('../commands/system/info.ts')).info,
+    },
+    prune: {
+      short: 'Remove unused data on all nodes, or on this one if it is not a manager',
+      load: async () => (await import('../commands/system/prune.ts')).prune,
     },
   },
 }

@@ -68,7 +68,6 @@ const ADVICE: Readonly<Record<string, Advice>> = {
       [`${verb} {CONTAINER}`],
     ]),
   ),
-  'system prune': ['image prune', 'Volumes, networks and builds have prune commands of their own.'],
 
   'node drain, drain': ['node update --availability drain {NODE}'],
   'node cordon, node pause, cordon': ['node update --availability pause {NODE}'],

@@ -12,6 +12,7 @@ import { waitForDemotion } from '../../store/demotion.ts'
 import { onBehalfOf, type Action, type Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { managerCannotLeave, voterCannotLeave } from '../membership-errors.ts'
+import type { DuplicateNotices } from '../links/duplicate-notices.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 import { downVotersNeeded, votersOf, type VotingMember } from '../roles/votes.ts'
 import { absentOr, ignored, meshMethod } from '../../base/mesh-method.ts'
@@ -24,6 +25,7 @@ interface LeavingMember {
   readonly proposer: Proposer
   readonly mesh: Mesh
   readonly raft: Pick<SwarmRaft, 'leader' | 'read'>
+  readonly duplicates: Pick<DuplicateNotices, 'locationsOf'>
 }
 
 /**
@@ -62,7 +64,8 @@ export async function announceLeave(
 ): Promise<void> {
   const { signal, requester, clock } = options
   const node = member.store.get('nodes', member.nodeId)
-  if (node === undefined) return
+  // The node stays in the swarm if a second machine runs as it.
+  if (node === undefined || member.duplicates.locationsOf(node.id) !== undefined) return
   const managers = member.store.list('nodes').filter((other) => other.spec.Role === 'manager')
   const isLastManager = managers.length === 1 && node.spec.Role === 'manager'
   if (isLastManager) return

@@ -15,6 +15,7 @@ import type { Member } from '../../mesh/interfaces.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
 import type { HistoryMark, Store } from '../../store/store.ts'
 import { REMOVAL_CHECK_MAX_MS, REMOVAL_CHECK_MIN_MS } from '../limits.ts'
+import type { DuplicateNotices } from '../links/duplicate-notices.ts'
 import type { Introductions } from '../links/introductions.ts'
 import type { MembershipRecord } from '../membership-file.ts'
 import type { ManagerProofs } from '../roles/manager-proofs.ts'
@@ -32,6 +33,7 @@ interface Components extends BaseComponents {
   readonly raft: Pick<SwarmRaft, 'read'>
   readonly proofs: Pick<ManagerProofs, 'isProvenBy' | 'ownProof'>
   readonly introductions?: Pick<Introductions, 'accept'>
+  readonly duplicates?: Pick<DuplicateNotices, 'onDamageReport'>
 }
 
 type LocalRecord = Pick<MembershipRecord, 'nodeId' | 'members' | 'admission'>
@@ -77,7 +79,7 @@ export class RemovalWatch {
       attempt: () => this.#attempt(),
     })
     const { mesh } = components
-    mesh.serveInquiries((body, from) => this.#handleInquiry(body, from))
+    mesh.serveInquiries((...inquiry) => this.#handleInquiry(...inquiry))
     this.#unsubscribe = mesh.onPeer(() => {
       if (!this.#isIsolated()) this.#restoredManager = undefined
       this.#loop.nudge()
@@ -186,14 +188,18 @@ export class RemovalWatch {
   }
 
   /** @throws NOT_MANAGER, TIMED_OUT */
-  async #handleInquiry(body: unknown, from: string): Promise<unknown> {
-    const { store, raft, proofs, introductions } = this.#components
+  async #handleInquiry(body: unknown, from: string, address?: string): Promise<unknown> {
+    const { store, raft, proofs, introductions, duplicates } = this.#components
     if (isRecord(body) && 'introduction' in body) {
       introductions?.accept(body['introduction'], from)
       return {}
     }
     const proof = proofs.ownProof()
     if (proof === undefined) throw new SwarmError('NOT_MANAGER', 'this node is not a manager')
+    if (isRecord(body) && body['isDamaged'] === true) {
+      await duplicates?.onDamageReport(from, address)
+      return {}
+    }
     const mark = decodeHistoryMark(body)
     return raft.read(() => {
       if (store.get('nodes', from) !== undefined) return { isMember: true }

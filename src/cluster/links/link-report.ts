@@ -1,5 +1,5 @@
 /** Reports how this node reaches the others. The links are measured on demand. */
-import type { LinkReport } from '../interfaces.ts'
+import type { LinkReport, LinkState } from '../interfaces.ts'
 import type { SwarmMember } from '../member.ts'
 import type { Clock } from '../../base/clock.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
@@ -52,9 +52,8 @@ export function reachabilityOf(
   return peer.reachable ? 'reachable' : 'unreachable'
 }
 
-export function linkStateOf(member: LinkedMember, nodeId: string): PeerState | undefined {
+export function linkStateOf(member: LinkedMember, nodeId: string): LinkState {
   const peer = member.mesh.peer(nodeId)
-  if (peer === undefined) return undefined
-  const duplicateAddresses = peer.duplicateAddresses ?? member.duplicates.locationsOf(nodeId)
+  const duplicateAddresses = member.duplicates.locationsOf(nodeId) ?? peer?.duplicateAddresses
   return { ...peer, duplicateAddresses }
 }

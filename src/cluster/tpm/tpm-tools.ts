@@ -4,7 +4,7 @@
  * The commands pass objects and sessions to each other in context files. These include session
  * keys, so they are kept in memory and deleted afterwards. Secrets travel only through pipes.
  */
-import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
+import { mkdtemp, readFile, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
@@ -14,6 +14,7 @@ import { findTool } from '../../host/find-tool.ts'
 import { installCommandFor } from '../../host/requirements/installed.ts'
 import { PROGRAMS } from '../../host/requirements/programs.ts'
 import { runCommand, type CommandResult } from '../../host/run-command.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 /** Timeout for one command. A slow TPM needs a few seconds to derive a primary key. */
 const COMMAND_TIMEOUT_MS = 15_000
@@ -87,7 +88,7 @@ export class TpmTools implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await rm(this.#directory, { recursive: true, force: true })
+    await removeTree(this.#directory)
   }
 
   async #withCleanUp<T>(work: () => Promise<T>, flushArgs: readonly string[]): Promise<T> {

@@ -39,7 +39,7 @@ import type {
   ContainerState,
 } from './container-record.ts'
 import { containerTask } from './container-plan.ts'
-import { restartDelayMs, wasInterrupted } from './restart-rule.ts'
+import { remainingDelayMs, restartDelayMs, wasInterrupted } from './restart-rule.ts'
 import { closeFiles } from './stopped-rootfs.ts'
 import { describeStartFailure } from './start-error.ts'
 import { describeNetworks } from './event-networks.ts'
@@ -378,7 +378,8 @@ export class StandaloneContainer {
       const restartCount = this.#state.restartCount + 1
       this.#state = { ...this.#state, delayMs, restartCount }
       this.#runner = undefined
-      record = { ...(await this.#keepTrying(() => this.#newRun())), delayNs: delayMs * NS_PER_MS }
+      const delayNs = remainingDelayMs(delayMs, runner.ranMs()) * NS_PER_MS
+      record = { ...(await this.#keepTrying(() => this.#newRun())), delayNs }
       this.#components.onChange(this.id)
     }
     const startsAgain = this.#restartsInProgress > 0 && this.#state.isStopped
@@ -389,7 +390,11 @@ export class StandaloneContainer {
   }
 
   #keepTrying<T>(step: () => Promise<T>): Promise<T> {
-    return keepTrying(this.#components, { task: this.id, giveUp: this.#stopping.signal }, step)
+    return keepTrying(
+      this.#components.runner,
+      { task: this.id, giveUp: this.#stopping.signal },
+      step,
+    )
   }
 
   /**

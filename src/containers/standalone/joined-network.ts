@@ -1,15 +1,12 @@
 /** Finds the container whose network another one joins, and reads its name settings. */
-import { createReadStream } from 'node:fs'
-import { text } from 'node:stream/consumers'
+import { join } from 'node:path'
 import type { JoinedNetwork } from '../../runtime/task-plan.ts'
-import { taskPaths } from '../../runtime/task-runs.ts'
+import { readNameFile } from '../../runtime/task-runs.ts'
 import { safeHostname } from '../../store/specs/name-settings.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { AllContainers, containerDirectory, taskContainers } from '../all-containers.ts'
 import type { NodeContainer } from '../interfaces.ts'
 
-/** The other container can write to its files, so anything beyond these sizes is left out. */
-const FILE_BYTES_MAX = 1024 * 1024
 const HOSTNAME_BYTES_MAX = 64
 
 /** A container whose namespaces another one joins. */
@@ -29,14 +26,10 @@ export function ownerFinder(
 }
 
 export async function readJoinedNetwork(directory: string): Promise<JoinedNetwork> {
-  const { hostname, hosts, resolvConf } = taskPaths(directory)
+  const hostname = await readNameFile(join(directory, 'hostname'), HOSTNAME_BYTES_MAX)
   return {
-    hostname: safeHostname((await readStart(hostname, HOSTNAME_BYTES_MAX)).trim()),
-    hosts: await readStart(hosts, FILE_BYTES_MAX),
-    resolvConf: await readStart(resolvConf, FILE_BYTES_MAX),
+    hostname: safeHostname(hostname.trim()),
+    hosts: await readNameFile(join(directory, 'hosts')),
+    resolverPath: join(directory, 'resolv.conf'),
   }
-}
-
-async function readStart(path: string | undefined, sizeBytes: number): Promise<string> {
-  return path === undefined ? '' : await text(createReadStream(path, { end: sizeBytes - 1 }))
 }

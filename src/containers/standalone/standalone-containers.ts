@@ -60,10 +60,11 @@ import { describeNetworks } from './event-networks.ts'
 import { namespaceMakerFor, withUserNamespace } from './container-userns.ts'
 import type { BaseComponents } from '../../base/components.ts'
 import { ownerFinder } from './joined-network.ts'
+import { cleanUp, type CleanUpComponents } from '../../host/clean-ups.ts'
 
 const ID_BYTES = 32
 
-interface StandaloneContainersComponents extends BaseComponents {
+interface StandaloneContainersComponents extends BaseComponents, CleanUpComponents {
   readonly runtimes: Runtimes
   readonly images: Images
   readonly volumes: NodeVolumes & TaskVolumes & VolumeClaims
@@ -75,6 +76,7 @@ interface StandaloneContainersComponents extends BaseComponents {
   /** Returns this node's tasks, whose networks containers can join. */
   readonly tasks?: () => readonly Task[]
   readonly disk?: ContainerComponents['runner']['disk']
+  readonly limitations?: ContainerComponents['runner']['limitations']
   /** If omitted, open ports are read from `/proc`. */
   readonly openPorts?: OpenPortReader | undefined
 }
@@ -132,6 +134,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
         volumes,
         signal,
         disk: components.disk,
+        limitations: components.limitations,
         keepsUnhealthy: true,
         // No service routes connections to these containers, and they have no predecessor task.
         store: { index: 0, get: () => undefined },
@@ -353,7 +356,8 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
 
   async #resume(): Promise<void> {
     const { found, unreadable } = await this.#directories.recover(this.#components.log)
-    for (const id of unreadable) await this.#removeUnreadable(id)
+    for (const path of unreadable.map((id) => this.#directories.path(id)))
+      await cleanUp(this.#components, path, () => this.#components.runtimes.remove(path))
     for (const { definition, state } of found) {
       this.#containers.set(
         definition.id,
@@ -372,15 +376,6 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     } catch (error) {
       const fields = { container: container.id, err: error }
       this.#components.log.error(fields, 'cannot recover the volumes and files of a container')
-    }
-  }
-
-  async #removeUnreadable(id: string): Promise<void> {
-    const { runtimes, log } = this.#components
-    try {
-      await runtimes.remove(this.#directories.path(id))
-    } catch (error) {
-      log.error({ container: id, err: error }, 'cannot remove a leftover container directory')
     }
   }
 

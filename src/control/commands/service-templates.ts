@@ -29,6 +29,7 @@ import { replicasOf } from '../model/service-mode.ts'
 import { meetsPlacement } from '../model/constraints.ts'
 import { shouldRun } from '../model/task-state.ts'
 import { contentOf } from './secret-commands.ts'
+import { withTimeLimit } from '../../base/time-limit.ts'
 
 /** Limits the tasks and the nodes that are tried, because each expansion blocks the daemon. */
 const SAMPLES_MAX = 16
@@ -46,6 +47,10 @@ export function assertValidTemplates(
   spec: ServiceSpec,
   check: TemplateCheck = {},
 ): void {
+  withTimeLimit(`service "${spec.Name}": templates`, () => checkTemplates(store, spec, check))
+}
+
+function checkTemplates(store: StoreView, spec: ServiceSpec, check: TemplateCheck): void {
   const { service } = check
   assertNodeLabelsAllowed(store, spec, check)
   const problems = findProblems(store, spec, check)
@@ -83,7 +88,9 @@ export function nodeLabelWarnings(store: StoreView, spec: ServiceSpec): readonly
     return SAMPLE_LABEL
   }
   const values = { ...sampleValues(spec), nodeLabels: { labels: {}, sampleLabel } }
-  templateProblems(spec.TaskTemplate.ContainerSpec, values, fileReader(store, {}))
+  withTimeLimit(`service "${spec.Name}": templates`, () =>
+    templateProblems(spec.TaskTemplate.ContainerSpec, values, fileReader(store, {})),
+  )
   return [...required].slice(0, WARNING_NAMES_MAX).flatMap((label) => {
     const names = eligibleNodes(store, spec)
       .filter((node) => node.spec.Availability !== 'drain' && !hasLabel(node, label))

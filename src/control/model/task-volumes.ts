@@ -15,7 +15,7 @@ import { specsInUse } from './canaries.ts'
 /**
  * Matches a template that gives every task a different name. `.Task.Name` contains the task's ID.
  */
-const PER_TASK = /\{\{[^}]*\.Task\.(?:ID|Name)\b/
+const PER_TASK = /\{\{(?:(?!\{\{)[^}])*\.Task\.(?:ID|Name)\b/
 
 /** Returns the mounts of named volumes that later tasks will also mount. */
 export function persistentMounts({ ContainerSpec: { Mounts } }: TaskSpec): readonly MountSpec[] {

@@ -18,6 +18,7 @@ import {
   hasFailed,
 } from '../model/task-state.ts'
 import { NodeStability } from './node-stability.ts'
+import { SlotFailures } from './slot-failures.ts'
 import { shouldRestart } from '../../store/specs/restart-policy.ts'
 
 /** How long a failure counts against a node: 5 minutes (swarmkit `nodeinfo.go`). */
@@ -38,6 +39,7 @@ export type FailureCounts = readonly (readonly [key: string, count: number])[]
 export class Observations {
   readonly startedMs: number
   readonly nodeStability: NodeStability
+  readonly slotFailures = new SlotFailures()
   /** Task ID → when the task was first seen in a terminal state. */
   readonly #endedAtMs = new Map<string, number>()
   /** Task ID → when the task was first seen running. Reset when its configs are reloaded. */
@@ -225,11 +227,25 @@ export class Observations {
 
   #recordFailure(task: Task, nowMs: number): void {
     if (!hasFailed(task)) return
+    this.slotFailures.record(task, nowMs)
+    if (task.status.state === 'rejected' && this.slotFailures.backoffMs(task) > 0)
+      this.#renewFailures(task, nowMs)
     const key = failureKey(task.nodeId, task)
-    const recent = recentTimes(this.#failures.get(key), nowMs)
-    this.#failures.delete(key)
-    this.#failures.set(key, [...recent, nowMs].slice(-FAILURES_KEPT_MAX))
+    this.#setFailures(key, [...recentTimes(this.#failures.get(key), nowMs), nowMs])
     this.#forgetOldFailures(nowMs)
+  }
+
+  /** During a backoff, too few rejections fit into the window to move a slot off a broken node. */
+  #renewFailures(task: Task, nowMs: number): void {
+    const suffix = failureKey('', task)
+    for (const [key, times] of [...this.#failures].filter(([other]) => other.endsWith(suffix)))
+      this.#setFailures(key, recentTimes(times, nowMs).fill(nowMs))
+  }
+
+  /** Keeps the map in the order of the latest failures. */
+  #setFailures(key: string, times: readonly number[]): void {
+    this.#failures.delete(key)
+    if (times.length > 0) this.#failures.set(key, times.slice(-FAILURES_KEPT_MAX))
   }
 
   #forgetOldFailures(nowMs: number): void {

@@ -380,7 +380,7 @@ for (const [kind, spec] of Object.entries(DRAINED)) {
       await swarm.settle(70_000, 500)
       t.deepEqual(nodeIds(), ['n1'])
       swarm.behaviours.clear()
-      await swarm.settle(20_000, 200)
+      await swarm.settle(40_000, 200)
       t.deepEqual(nodeIds(), ['n0'])
     })
   }

@@ -297,7 +297,13 @@ export class SlotFacts implements Slot {
   /** When the leader restarts a task that has ended. Nodes do not restart a rejected task. */
   restartAtMs(task: Task): number {
     const delayMs = restartDelayNs(task.spec.RestartPolicy) / NS_PER_MS
-    return this.endedAtMs(task) + delayMs + (isRejected(task) ? 0 : LEADER_RESTART_GRACE_MS)
+    return this.retryAtMs(task, delayMs) + (isRejected(task) ? 0 : LEADER_RESTART_GRACE_MS)
+  }
+
+  /** Returns the end of a delay after `task` has ended, which grows if the slot keeps failing. */
+  retryAtMs(task: Task, delayMs: number): number {
+    const backoffMs = this.#context.observations.slotFailures.backoffMs(task)
+    return this.endedAtMs(task) + Math.max(delayMs, backoffMs)
   }
 
   /** When a task is told to start, even if it is still waiting for a predecessor or a node. */

@@ -202,8 +202,9 @@ export class PairFacts implements PairedSlot {
   get restartAtMs(): number {
     const { id, spec } = this.standby
     const delayMs = REPLACE_AFTER_MS + restartDelayNs(spec.RestartPolicy) / NS_PER_MS
-    const endedMs = this.#context.observations.endedAtMs(id)
-    return Math.max(endedMs + delayMs, reportsDueMs(this.#plan, this))
+    const { observations } = this.#context
+    const waitMs = Math.max(delayMs, observations.slotFailures.backoffMs(this.standby))
+    return Math.max(observations.endedAtMs(id) + waitMs, reportsDueMs(this.#plan, this))
   }
 
   /** When an outdated standby may follow its primary, which must pass its monitoring period. */

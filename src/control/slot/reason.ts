@@ -4,6 +4,7 @@
  */
 import { seededRandom } from '../../base/random.ts'
 import { wallTimeText } from '../../base/clock.ts'
+import { delayMsIn } from '../../store/specs/restart-backoff.ts'
 import { isTakingOver } from '../../store/specs/task-handover.ts'
 import { isTerminal, slotKey, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -46,7 +47,9 @@ export function slotWait(store: StoreView, task: Task, wallMs: number): SlotWait
  */
 export function taskWait(store: StoreView, task: Task, wallMs: number): SlotWait | undefined {
   if (!shouldRun(task) || isUnassigned(task) || isStandby(task)) return undefined
-  const { state, err } = task.status
+  const { state, err, message } = task.status
+  const isBackoff = state === 'accepted' && delayMsIn(message) !== undefined
+  if (isBackoff && !isLost(store, task)) return { rule: 'restart', task, reason: message }
   const isHeldUp = state !== 'running' && (err !== undefined || isTakingOver(task))
   const mayWait = isHeldUp || task.desiredState === 'ready' || isTerminal(state)
   const wait = mayWait || isLost(store, task) ? slotWait(store, task, wallMs) : undefined

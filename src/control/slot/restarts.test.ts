@@ -3,6 +3,7 @@ import test from 'ava'
 import { successorTaskId } from '../../store/specs/restart-policy.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { LEADER_RESTART_GRACE_MS } from './facts.ts'
+import { taskWait } from './reason.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { SECOND_NS, withImage, slots, withTemplate } from '../testing/specs.ts'
 
@@ -26,6 +27,50 @@ test('a rejected task is replaced after the delay, up to the policy’s attempt 
     [0, 1, 2],
   )
   t.true(swarm.tasks(id).every((task) => task.desiredState === 'shutdown'))
+})
+
+async function attemptsInTenMinutes(swarm: FakeSwarm, id: string): Promise<number> {
+  const latest = (): number => Math.max(...swarm.tasks(id).map(({ attempt }) => attempt))
+  const before = latest()
+  await swarm.settle(600_000)
+  return latest() - before
+}
+
+test('a slot that is always rejected is retried every two minutes, and then recovers', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.start(2)
+  swarm.behaviours.set('bad:1', 'reject')
+  const id = swarm.createService(withImage(serviceSpec('web'), 'bad:1'))
+  await swarm.settle(300_000)
+  t.is(await attemptsInTenMinutes(swarm, id), 5)
+  const reasons = swarm.tasks(id).map((task) => taskWait(swarm.store, task, 0)?.reason)
+  t.regex(reasons.join(), /will be restarted after a backoff of up to two minutes/)
+  swarm.behaviours.delete('bad:1')
+  await swarm.settle(120_000)
+  t.is(swarm.running(id).length, 1)
+})
+
+test('a backoff does not keep a slot on a broken node', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.start(4)
+  swarm.behaviours.set('bad:1', 'reject')
+  const id = swarm.createService(withImage(serviceSpec('web'), 'bad:1'))
+  const tried = new Set<string>()
+  for (let minutes = 0; minutes < 40 && tried.size < 4; minutes++) {
+    await swarm.settle(60_000)
+    for (const { nodeId } of swarm.tasks(id)) tried.add(nodeId)
+  }
+  t.is(tried.size, 4)
+})
+
+test('a rejected slot keeps the delay that its service has set', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.start(1)
+  swarm.behaviours.set('bad:1', 'reject')
+  const policy = { RestartPolicy: { Delay: 20 * SECOND_NS } }
+  const id = swarm.createService(withTemplate(withImage(serviceSpec('web'), 'bad:1'), policy))
+  await swarm.settle(300_000)
+  t.is(await attemptsInTenMinutes(swarm, id), 30)
 })
 
 test('the leader lets a healthy node restart its own task', async (t) => {

@@ -18,6 +18,7 @@ import { isOnTrial } from '../model/canaries.ts'
 import { isSingle, isStandby, isUnassigned, shouldRun, isUnplaced } from '../model/task-state.ts'
 import { hasStarted } from '../model/task-volumes.ts'
 import { isRollingBack, settingsOf } from '../model/update-settings.ts'
+import { mayBackOff } from '../plan/slot-failures.ts'
 import { reloaded } from '../state/config-reload.ts'
 import { finishedTask, isOccupied } from '../state/slots.ts'
 import type { Relocation } from './data-facts.ts'
@@ -324,13 +325,13 @@ export const RULES: Rules<SlotFacts> = {
   },
 
   /**
-   * A successor that could not be prepared is replaced after 5 seconds, any number of times, while
-   * the old task runs on. In a drain, `replace-drained` creates the next one.
+   * A successor that could not be prepared is replaced after 5 seconds, while the old task runs
+   * on. That delay grows if it keeps failing. In a drain, `replace-drained` creates the next one.
    */
   'retry-successor'(slot) {
     const { cause, successor, old } = findPreparation(slot) ?? {}
     if (successor === undefined || old === undefined || !hasEnded(successor)) return undefined
-    const dueMs = slot.endedAtMs(successor) + RETRY_DELAY_MS
+    const dueMs = slot.retryAtMs(successor, RETRY_DELAY_MS)
     const reason = 'could not be prepared, and is retried while the previous task runs'
     if (dueMs > slot.nowMs) return wait(successor, reason, dueMs)
     return cause === 'drain' ? { stop: [successor] } : prepareUpdate(slot, old)
@@ -435,12 +436,14 @@ export const RULES: Rules<SlotFacts> = {
   /**
    * Nodes restart their own tasks. If one has not done so 15 seconds after the restart delay, the
    * leader restarts the task there. A rejected task is replaced on any node after the delay.
+   * The default delay grows while the slot keeps failing.
    */
   restart(slot) {
     const dueMs = (task: Task): number => slot.restartAtMs(task)
     const [old] = slot.withRole('ended').toSorted((a, b) => dueMs(a) - dueMs(b))
     if (old === undefined) return undefined
-    const reason = `ended in the state ${old.status.state}, and will be restarted`
+    const limit = isRejected(old) && mayBackOff(old) ? ' after a backoff of up to two minutes' : ''
+    const reason = `ended in the state ${old.status.state}, and will be restarted${limit}`
     if (dueMs(old) > slot.nowMs) return wait(old, reason, dueMs(old))
     if (old !== slot.newest('ended')) return { stop: [old] }
     if (isRejected(old))

@@ -30,14 +30,20 @@ interface NodeJobs {
   readonly nextMs: number
 }
 
-export function findJobs(store: StoreView, fromNodeId: string, wallMs: number): NodeJobs {
+interface Present {
+  readonly wallMs: number
+  /** Copies from before this log index may have been timed by a clock that has gone back since. */
+  readonly datedFromIndex: number
+}
+
+export function findJobs(store: StoreView, fromNodeId: string, present: Present): NodeJobs {
   const resting = dataOnNode(store, fromNodeId).filter(isResting)
   const jobs: Job[] = readySteps(store, fromNodeId)
   let nextMs = Infinity
   for (const group of sharingGroups(resting.filter(wantsCopies))) {
-    const times = group.map((data) => copyTimes(data, wallMs))
+    const times = group.map((data) => copyTimes(data, present))
     const dueMs = Math.min(...times.map((time) => time.dueMs))
-    if (dueMs > wallMs) {
+    if (dueMs > present.wallMs) {
       nextMs = Math.min(nextMs, dueMs)
       continue
     }
@@ -75,13 +81,16 @@ export function wantsCopies(data: SlotDataView): boolean {
  * One on a node that is drained or does not meet the constraints could not be used, and does not.
  * A copy that has failed stays due, because only a successful one clears the error.
  */
-function copyTimes(data: SlotDataView, wallMs: number) {
+function copyTimes(data: SlotDataView, { wallMs, datedFromIndex }: Present) {
   const expression = dataPolicy(data.service.spec).copySchedule ?? ''
   const parsed = parseCron({ expression, timezone: 'UTC' })
   // The API refuses an invalid expression, and the first copy is worth making even without one.
   const next: NextTime = typeof parsed === 'string' ? () => Infinity : parsed
   const newest = data.copies.find(({ nodeId }) => data.canRunOn(nodeId))
-  const isValid = newest !== undefined && newest.takenMs <= wallMs + CLOCK_SKEW_MS
+  const isValid =
+    newest !== undefined &&
+    newest.index >= datedFromIndex &&
+    newest.takenMs <= wallMs + CLOCK_SKEW_MS
   const upcomingMs = next(wallMs)
   return {
     dueMs: isValid && data.record.copyError === undefined ? next(newest.takenMs) : 0,

@@ -6,6 +6,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { backoffMs } from '../../base/backoff.ts'
+import { isClockBehind } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { LoopBody, LoopContext } from '../../store/loops/loop.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -53,6 +54,7 @@ interface Entry {
 
 export class VolumeLoop implements LoopBody {
   readonly #components: TransferComponents & LoopContext
+  readonly #firstIndex: number
   /** By key. */
   readonly #entries = new Map<string, Entry>()
   /** The jobs that have not returned yet, including those that have been aborted. */
@@ -63,6 +65,7 @@ export class VolumeLoop implements LoopBody {
 
   constructor(components: TransferComponents & LoopContext) {
     this.#components = components
+    this.#firstIndex = components.store.index
   }
 
   async stop(): Promise<void> {
@@ -145,7 +148,9 @@ export class VolumeLoop implements LoopBody {
   #review(nodeId: string, nowMs: number): void {
     const { store, clock } = this.#components
     const wallMs = clock.wallMs()
-    const { jobs, nextMs } = findJobs(store, nodeId, wallMs)
+    // A copy's time can decide a failover, so it comes from the wall clock and not from the floor.
+    const datedFromIndex = isClockBehind(clock) ? this.#firstIndex : 0
+    const { jobs, nextMs } = findJobs(store, nodeId, { wallMs, datedFromIndex })
     if (nextMs === Infinity) this.#reviewAtMs.delete(nodeId)
     else this.#reviewAtMs.set(nodeId, nowMs + Math.min(CLOCK_CHECK_MS, nextMs - wallMs))
     for (const entry of this.#entries.values()) {

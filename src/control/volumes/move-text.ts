@@ -6,6 +6,14 @@ import { formatVolumes } from '../model/task-volumes.ts'
 import { completeCopies } from './copy-records.ts'
 import { releaseForMoves } from './older-formats.ts'
 
+/** Each takeover adds kept volumes, so a notice names only the newest. */
+export const KEPT_SHOWN_MAX = 2
+
+/** Continues the list of the newest kept volumes. */
+export function olderKeptText({ length }: readonly unknown[]): string {
+  return length > KEPT_SHOWN_MAX ? ', and in others that `skein volume ls` lists' : ''
+}
+
 export function hostnameOf(store: Pick<StoreView, 'get'>, nodeId: string): string {
   return store.get('nodes', nodeId)?.description.hostname ?? nodeId
 }

@@ -28,7 +28,7 @@ import { allowsNode, hasOneSlot } from './partners.ts'
 /** The most sites that a warning names. */
 const SITE_NAMES_MAX = 10
 
-const PER_SLOT = /\{\{[^}]*\.Task\.Slot\b/
+const PER_SLOT = /\{\{(?:(?!\{\{)[^}])*\.Task\.Slot\b/
 
 /**
  * Returns the takeover delay, or undefined if the service has no standbys. Older releases and

@@ -46,6 +46,25 @@ test('the final copy waits until the task has really ended', async (t) => {
   t.true(f.hasEveryWrite)
 })
 
+test('a leader whose clock is behind the floor makes one copy, and then follows the schedule', async (t) => {
+  const f = await Fixture.start([database(HOURLY)])
+  const { swarm, disks } = f
+  const copiesAfterElection = async (): Promise<number> => {
+    const before = disks.requests.length
+    await swarm.depose()
+    swarm.control.start()
+    await f.wait(120_000)
+    return disks.requests.length - before
+  }
+  await f.wait(1_000)
+  t.is(await copiesAfterElection(), 0)
+  Object.assign(swarm.clock, { floorMs: () => Date.UTC(2030, 0) })
+  t.is(await copiesAfterElection(), 1)
+  const before = disks.requests.length
+  await f.wait(3_600_000)
+  t.is(disks.requests.length, before + 1)
+})
+
 const INTERRUPTIONS: Record<string, [(f: Fixture) => unknown, string]> = {
   'a leader change': [(f) => f.swarm.depose().then(() => f.swarm.control.start()), 'n0'],
   'an update': [(f) => f.swarm.updateService(f.id, (spec) => withImage(spec, 'db:2')), 'n0'],

@@ -23,7 +23,15 @@ import {
   type VolumeTrouble,
 } from './data-conflicts.ts'
 import { globalLosses, globalWaits } from './global-volumes.ts'
-import { ageText, copyText, hostnameOf, moveText, timeText } from './move-text.ts'
+import {
+  KEPT_SHOWN_MAX,
+  olderKeptText,
+  ageText,
+  copyText,
+  hostnameOf,
+  moveText,
+  timeText,
+} from './move-text.ts'
 import { dataOfService, type SlotDataView } from './slot-data.ts'
 import { findSlotData } from './volume-records.ts'
 
@@ -179,15 +187,16 @@ export function dataNotice(
     ? `started on a copy from ${timeText(usedCopy.takenMs)}, ` +
       `which was ${ageText(usedCopy.ageMs)} old`
     : others.length > 0 && replaced.length === 0 && 'started on a different volume'
+  const newest = renamed.slice(-KEPT_SHOWN_MAX)
   const parts = [
     start,
     replaced.length > 0 &&
       `started on empty or older data after the loss of ${formatVolumes(replaced)}`,
     others.length > 0 && `the ${usedCopy ? 'original' : 'old'} data is on ${where(others)}`,
-    renamed.length > 0 && `earlier data was set aside on ${where(renamed)}`,
+    renamed.length > 0 && `earlier data was set aside on ${where(newest)}${olderKeptText(renamed)}`,
   ]
   const { nodeId = '' } = others.find((other) => !isGone(store, other.nodeId)) ?? {}
-  const removals = renamed.filter((kept) => !isGone(store, kept.nodeId)).map(removalCommand)
+  const removals = newest.filter((kept) => !isGone(store, kept.nodeId)).map(removalCommand)
   return { message: parts.filter(Boolean).join('; '), nodeId, removals }
 }
 

@@ -26,6 +26,7 @@ import { linkDockerSocket } from '../../setup/system/docker-socket.ts'
 import { DOCKER_SOCKET } from '../../base/socket-paths.ts'
 import { nodeDescriber, type RunningNode } from './swarm.ts'
 import type { Startup } from './startup.ts'
+import { guardMemory } from './memory.ts'
 import { openSurvey } from './survey.ts'
 import { openUsage } from './usage.ts'
 import type { OpenFeature } from '../feature.ts'
@@ -101,6 +102,7 @@ export function buildApiComponents(
     ]),
   ]
   const containerComponents = buildContainerComponents(startup, node, features)
+  guardMemory(startup, engine, containerComponents.containers)
   return {
     features,
     ...base,
@@ -175,7 +177,10 @@ function buildContainerComponents(
       },
       options.dataDirectory,
     ),
-    volumeFiles: new NodeVolumeFiles({ volumes, containers, operations }, options.dataDirectory),
+    volumeFiles: new NodeVolumeFiles(
+      { volumes, containers, operations, diskSpace: engine.diskSpace },
+      options.dataDirectory,
+    ),
   }
 }
 

@@ -20,6 +20,7 @@ export async function claimDataDirectory({
   const lock = await lockDataDirectory(dataDirectory)
   started.defer(() => lock.release())
   await adoptDataDirectory(dataDirectory, { isOnTrial: wasStartedOnTrial() })
+  await started.use(base.cleanUps).resume()
   if (await isServiceUnit()) {
     const { startShutdownUnit } = await import('../../setup/system/shutdown-unit.ts')
     await startShutdownUnit(base.log, dataDirectory)

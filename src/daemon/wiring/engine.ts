@@ -26,6 +26,7 @@ import type { Host } from './host.ts'
 import type { ProbedRuntimes } from './runtimes.ts'
 import type { Startup } from './startup.ts'
 import { DiskWatch } from '../../host/disk-watch.ts'
+import { Reclaimer } from '../../host/reclaimer.ts'
 
 /** The image store and the adapters that connect it to a swarm while the node is in one. */
 interface ImageComponents {
@@ -38,6 +39,7 @@ interface ImageComponents {
 export interface Engine extends ImageComponents {
   readonly apiSocket: ApiSocket
   readonly disk: DiskWatch
+  readonly diskSpace: Reclaimer
   readonly volumes: VolumeStore
   readonly overlays: NodeAttachableNetworks
   readonly localNetworks: NodeLocalNetworks
@@ -65,11 +67,14 @@ export async function openEngine(
       return opened
     }),
   ])
-  const { disk, volumes, images, ...imageAdapters } = storage
+  const { disk, diskSpace, volumes, images, ...imageAdapters } = storage
   logChoices(base.log, host, runtimes.builtin)
 
   const { openPorts } = openPortReader(host.native)
-  const pauses = await ContainerPauses.open({ runtimes, log: base.log }, dataDirectory)
+  const pauses = await ContainerPauses.open(
+    { runtimes, log: base.log, keeper: host.keeper, clock: host.deadlines.clock },
+    dataDirectory,
+  )
   const shared = { runtimes, images, volumes, overlays, openPorts, disk }
   const standaloneContainers = started.use(
     await StandaloneContainers.open(
@@ -83,6 +88,7 @@ export async function openEngine(
     ...shared,
     ...imageAdapters,
     apiSocket,
+    diskSpace,
     devices: new DeviceReports({ ...base, cdi: runtimes.cdi }),
     localNetworks,
     pauses,
@@ -92,15 +98,26 @@ export async function openEngine(
 
 async function openStorage(
   startup: Startup,
-): Promise<ImageComponents & Pick<Engine, 'disk' | 'volumes'>> {
+): Promise<ImageComponents & Pick<Engine, 'disk' | 'diskSpace' | 'volumes'>> {
   const { options, base, started } = startup
   const { dataDirectory } = options
   const disk = started.use(await DiskWatch.open(base, dataDirectory))
   const seal = createOptionsCipher(base, dataDirectory)
   const volumes = await VolumeStore.open({ ...base, seal }, dataDirectory)
-  const imageComponents = await openImages(startup)
+  const diskSpace = new Reclaimer(base, dataDirectory)
+  diskSpace.register(
+    'partial volume copies',
+    async ({ isUrgent }) => isUrgent && (await volumes.pruneInterruptedCopies()) > 0,
+  )
+  const imageComponents = await openImages(startup, diskSpace)
   started.use(imageComponents.images)
-  return { disk, volumes, ...imageComponents }
+  const stopping = new AbortController()
+  const watching = diskSpace.watch(stopping.signal)
+  started.defer(() => {
+    stopping.abort()
+    return watching
+  })
+  return { disk, diskSpace, volumes, ...imageComponents }
 }
 
 async function openNetworks(
@@ -119,7 +136,10 @@ async function openNetworks(
   return localNetworks
 }
 
-async function openImages({ options, base, refs }: Startup): Promise<ImageComponents> {
+async function openImages(
+  { options, base, refs }: Startup,
+  diskSpace: Reclaimer,
+): Promise<ImageComponents> {
   const { insecureRegistries: insecure = [], registryMirrors: mirrors = [] } = options
   const rates = new ImageRates(base.clock, options.imageRates ?? [])
   const peers = new MeshImagePeers(rates)
@@ -137,6 +157,7 @@ async function openImages({ options, base, refs }: Startup): Promise<ImageCompon
       peers,
       names,
       pullRules,
+      diskSpace,
       access,
       wanted: access.read,
       fetch: rates.throttle(lazyTransport(base.clock, registryTraffic)),

@@ -2,6 +2,7 @@
 import type { AnyFeature } from '../feature.ts'
 import * as featureList from '../features.ts'
 
+export { watchResolverFile } from '../../runtime/resolver-watch.ts'
 export { buildApiComponents, openApi } from './api.ts'
 export { yieldAtShutdown } from './standbys.ts'
 export { openSwarm, resumeSwarm } from './swarm.ts'

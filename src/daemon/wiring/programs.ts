@@ -10,7 +10,7 @@ const REPAIR_INTERVAL: BackoffOptions = { backoffMinMs: 30_000, backoffMaxMs: 60
 
 /** A node that cannot unpack a program still starts, as it does if the program is not installed. */
 export async function providePrograms({ options, base, started }: Startup): Promise<void> {
-  const programs = openNodePrograms(base.log, options.dataDirectory)
+  const programs = openNodePrograms(base, options.dataDirectory)
   // Only root can run containers and configure networks.
   if (programs === undefined || process.geteuid?.() !== 0) return
   const needsContainers = (options.isolation ?? 'container') === 'container'

@@ -4,6 +4,7 @@
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import { isClockBehind } from '../../base/clock.ts'
 import { enforcesNetworkRules } from '../../node/network/network-policy.ts'
 import { Swarm } from '../../cluster/swarm.ts'
 import type { TpmUnlock } from '../../cluster/tpm/tpm-unlock.ts'
@@ -177,6 +178,7 @@ export function nodeDescriber(
     balancer: balancer(),
     ...(isLowOnDisk(dataDirectory, stored?.isLowOnDisk === true) ? { isLowOnDisk: true } : {}),
     ...(disk.isFull() ? { isDiskFull: true } : {}),
+    ...(isClockBehind(base.clock) ? { isClockBehind: true } : {}),
     ...(kernel.encrypts && runtimes.builtin.hasNetwork ? { encrypts: true } : {}),
     ...(enforcesNetworkRules(kernel, runtimes.builtin) ? { enforcesNetworkRules: true } : {}),
     ...(deadlines.leaseProblem(runtimes.builtin) === undefined ? { enforcesLeases: true } : {}),

@@ -7,7 +7,7 @@
  *   describe themselves.
  */
 import { observedProblems, type ObservedProblem } from '../../api/problems/damper.ts'
-import { STANDBY_ROLLBACK, type Problem } from '../../api/problems/problem.ts'
+import { STANDBY_DATA_REMOVED, STANDBY_ROLLBACK, type Problem } from '../../api/problems/problem.ts'
 import { isLeaderless } from '../../api/problems/severity.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
@@ -34,7 +34,11 @@ import type { BaseComponents } from '../../base/components.ts'
 const POLL_MS = 60_000
 /** A takeover without a leader changes nothing in the store. */
 const TAKEOVER_POLL_MS = 5_000
-const TAKEOVER_KINDS: ReadonlySet<string> = new Set([STANDBY_ROLLBACK, 'standby-copy-old'])
+const TAKEOVER_KINDS: ReadonlySet<string> = new Set([
+  STANDBY_ROLLBACK,
+  STANDBY_DATA_REMOVED,
+  'standby-copy-old',
+])
 
 type FiringAlert = Pick<Alert, 'id' | 'kind' | 'subject' | 'state' | 'reason' | 'advice' | 'began'>
 

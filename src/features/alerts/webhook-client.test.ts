@@ -65,6 +65,14 @@ async function receiver(
   return { host: `127.0.0.1:${(server.address() as AddressInfo).port}`, requests, close }
 }
 
+test('a receiver that answers every request with a web page gets a message once', async (t) => {
+  const { host, requests } = await receiver(t, (response) => {
+    response.writeHead(200, { 'Content-Type': 'text/html' }).end('<!doctype html><p>Sent')
+  })
+  await post(`http://${host}/hook`)
+  t.is(requests.length, 1)
+})
+
 test('a JSON webhook gets the alerts, with credentials as basic authentication', async (t) => {
   const { host, requests } = await receiver(t)
   await post(`http://ann:p%40ss%@${host}/hook?token=1`, { message: messageOf(FIRING, RESOLVED) })

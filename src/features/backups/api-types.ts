@@ -59,6 +59,8 @@ export interface SnapshotJson {
   /** Present if the service had replicas at each site. */
   readonly Site?: string | undefined
   readonly Node: string
+  /** Set for a kept volume that a standby has saved before removing it. It is never `latest`. */
+  readonly Kept?: boolean
   /** In a list: when a node of this swarm last checked the repository with this snapshot in it. */
   readonly Checked?: string | undefined
   /** In a list: the damage that the check found. It may affect any snapshot. */

@@ -1,5 +1,5 @@
 /** Keeps the table of backups up to date while this node is the leader. */
-import type { Clock } from '../../base/clock.ts'
+import { flooredTimeMs, type Clock } from '../../base/clock.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import { features } from '../../store/features.ts'
 import { backupSchedule } from '../../store/specs/backup-labels.ts'
@@ -63,7 +63,7 @@ export class AssignmentLoop implements LoopBody {
     return {
       store: member.context.store,
       leaderId: member.nodeId,
-      nowMs: clock.wallMs(),
+      nowMs: flooredTimeMs(clock),
       grant: ({ keyId }, nodeId) => member.sealedSpecs.grant(keyId, nodeId),
     }
   }

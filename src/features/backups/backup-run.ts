@@ -2,11 +2,12 @@
  * Makes one backup: opens the repository, stages the data, uploads it and applies the retention.
  * The repository comes first, so that no task is paused for a backup that cannot be stored.
  */
-import { realpath, mkdir, rm, writeFile } from 'node:fs/promises'
+import { realpath, mkdir, stat, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import type { PairState } from '../../agent/standby/interfaces.ts'
 import { admitDirectory, stateKey } from '../../api/backups/backup-checks.ts'
 import { STATE_NAME } from './api-types.ts'
+import { flooredTimeMs } from '../../base/clock.ts'
 import {
   SwarmError,
   errorText,
@@ -27,9 +28,11 @@ import { isAtOrBelow, readMountTable, findMount, type MountEntry } from '../../h
 import { encryptBackup } from '../../identity/backup-encryption.ts'
 import { backupLabelsOf, findBackupSecret } from '../../store/backup-secrets.ts'
 import { BACKUP_KEY_LABEL, BACKUP_LABEL, snapshotsToKeep } from '../../store/specs/backup-labels.ts'
+import type { Volume } from '../../store/specs/local-volume.ts'
 import { SWARM_STATE, type Backup } from '../../store/tables/backups.ts'
 import type { Secret } from '../../store/tables/secrets.ts'
 import type { Task } from '../../store/tables/tasks.ts'
+import type { SaveOptions } from '../../volumes/volume-store.ts'
 import type { RunResult } from './backup-schedule.ts'
 import { primaryBackupOf, standingOf } from './duty.ts'
 import { findLiveVolume } from './live-volume.ts'
@@ -37,8 +40,9 @@ import type { LockRecords } from './lock-records.ts'
 import { Repository } from './repository.ts'
 import type { NetworkSettings } from './restic-network.ts'
 import { STATE_FILE, expiredSnapshots, tagsOf, withLostBranches } from './snapshots.ts'
-import type { Snapshot, SnapshotContent } from './snapshots.ts'
+import type { SavedVolume, Snapshot, SnapshotContent } from './snapshots.ts'
 import { stageVolumes, type StagedCopy, type StagingComponents } from './staging.ts'
+import { discardTree, type CleanUpComponents } from '../../host/clean-ups.ts'
 
 const IN_MEMORY = /^(?:tmpfs|devtmpfs|ramfs|autofs)$/
 const SHARED = /^(?:nfs4?|cifs|smb3|ceph|lustre|9p|virtiofs|fuse\..*)$/
@@ -48,7 +52,7 @@ const PRUNE_INTERVAL_MS = 24 * 3_600_000
 /** Other nodes may hold the lock now and then. A larger backlog of old snapshots is a problem. */
 const EXPIRED_SNAPSHOTS_MAX = 10
 
-export interface RunComponents extends StagingComponents {
+export interface RunComponents extends StagingComponents, CleanUpComponents {
   /** This node's tasks, with states that may not have reached the store. */
   readonly localTasks: () => readonly Task[]
   readonly pairs: () => readonly PairState[]
@@ -89,23 +93,19 @@ export class BackupRunner {
 
   async run(backup: Backup, signal: AbortSignal): Promise<RunResult> {
     const { paths, clock, log, pairs } = this.#components
-    const { store, nodeId } = this.#member
     const opened = await this.open(backup, signal)
     const { repository, settings } = opened
     const earlier = await this.#prepare(opened, backup)
-    const hostname = store.get('nodes', nodeId)?.description.hostname ?? nodeId
-    const owner = store.get('services', backup.serviceId)
-    const [service, site] = [owner?.spec.Name ?? '', owner && siteOfSlot(store, owner, backup.slot)]
-    const takenMs = Math.max(0, clock.wallMs())
+    const { hostname, service, replica, site } = this.#ownerOf(backup)
+    const takenMs = Math.max(0, flooredTimeMs(clock))
     await using cleanUp = new AsyncDisposableStack()
-    cleanUp.defer(() => rm(paths.staging, { recursive: true, force: true }))
+    cleanUp.defer(() => discardTree(this.#components, paths.staging))
     await mkdir(paths.staging, { recursive: true, mode: 0o700 })
     const isState = backup.serviceId === SWARM_STATE
     const staged = isState ? await this.#stageState(settings) : await this.#stage(backup, signal)
     const { directory, pausedMs } = staged
     const standing = standingOf(pairs(), backup)
     const volumes = staged.volumes.map((volume) => withLostBranches(volume, earlier, standing))
-    const replica = backup.slot > 0 ? String(backup.slot) : hostname
     const content = { service, replica, site, volumes }
     const tags = tagsOf(content, (earlier.at(-1)?.sequence ?? 0) + 1)
     const names = isState ? [STATE_FILE] : backup.volumes
@@ -119,6 +119,50 @@ export class BackupRunner {
     } catch (error) {
       return { snapshotId, takenMs, error: `cannot remove old snapshots: ${errorText(error)}` }
     }
+  }
+
+  /**
+   * Saves volumes that nothing is using, without staging them, and returns the snapshot's ID.
+   * A volume has as many such snapshots as ordinary ones at most.
+   */
+  async saveKept(kept: readonly Volume[], { backup, signal }: SaveOptions): Promise<string> {
+    const { volumes: local, log } = this.#components
+    const directory = local.copies.root
+    const { repository, settings } = await this.open(backup, signal)
+    const earlier = await repository.snapshots()
+    if (earlier === undefined) throw preconditionError('the repository does not exist')
+    const { location } = settings
+    const device = location.type === 'directory' && (await stat(location.path)).dev
+    if (device === (await stat(directory)).dev)
+      throw preconditionError('the repository is on the disk that is full')
+    const volumes: SavedVolume[] = []
+    for (const volume of kept) {
+      const sizeBytes = await local.sizeOf(volume, signal)
+      volumes.push({ name: volume.name, id: volume.version?.volumeId ?? 'unknown', sizeBytes })
+    }
+    const { hostname, ...owner } = this.#ownerOf(backup)
+    const content = { ...owner, volumes, isKept: true }
+    const tags = tagsOf(content, (earlier.at(-1)?.sequence ?? 0) + 1)
+    const names = kept.map(({ name }) => name)
+    const id = await repository.upload({ directory, names, tags, hostname })
+    await this.#requireComplete(repository, backup, id)
+    const keep = snapshotsToKeep(backupLabelsOf(this.#member.store, backup.serviceId))
+    const expired = expiredSnapshots(earlier, content, keep).map((snapshot) => snapshot.id)
+    // The next prune of an ordinary backup frees their space.
+    if (expired.length > 0) {
+      await repository.maybeForget(expired, { prunes: false }).catch((error: unknown) => {
+        log.warn({ err: error }, 'could not remove old snapshots of kept volumes')
+      })
+    }
+    return id
+  }
+
+  #ownerOf({ serviceId, slot }: Backup): Omit<SnapshotContent, 'volumes'> & { hostname: string } {
+    const { store, nodeId } = this.#member
+    const hostname = store.get('nodes', nodeId)?.description.hostname ?? nodeId
+    const owner = store.get('services', serviceId)
+    const [service, site] = [owner?.spec.Name ?? '', owner && siteOfSlot(store, owner, slot)]
+    return { hostname, service, site, replica: slot > 0 ? String(slot) : hostname }
   }
 
   /** Opens the backup's repository, if the policy allows its location. */
@@ -139,7 +183,8 @@ export class BackupRunner {
       this.#components.log.warn({ warning }, 'a backup setting is ambiguous')
     const blocked = this.#blocked.get(backup.secretId)
     if (blocked !== undefined) await this.#confirm(repository, backup, blocked)
-    return (await repository.snapshots()) ?? (await this.#create(repository, backup, storage))
+    const all = (await repository.snapshots()) ?? (await this.#create(repository, backup, storage))
+    return all.filter(({ isKept }) => isKept !== true)
   }
 
   async #requireComplete(repository: Repository, backup: Backup, id: string): Promise<void> {
@@ -228,7 +273,8 @@ export class BackupRunner {
     const sources = { volumes, localTasks, store: this.#member.store }
     const findLive = (name: string) => findLiveVolume(sources, backup, name)
     const request = { names: backup.volumes, directory: paths.staging, findLive, signal }
-    return stageVolumes(this.#components, request)
+    const removeKept = (bytes: number) => volumes.pairs?.reclaimForBackup(backup, bytes, signal)
+    return stageVolumes(this.#components, { ...request, removeKept })
   }
 
   /** The state holds every secret, so it gets a key that only managers can read. */

@@ -350,6 +350,7 @@ test('only the volume that the slot claims is backed up, and not while a task wa
   t.like(await find(), { id: 'original' })
   const pairWith = (obstacle?: string): PairGuard => ({
     beforeStart: () => Promise.resolve(undefined),
+    reclaimForBackup: () => Promise.resolve(),
     examine: () => Promise.resolve({ obstacle }),
   })
   volumes.pairs = pairWith('is only the standby')

@@ -4,6 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { backoffMs } from '../../base/backoff.ts'
+import { flooredTimeMs } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { readJsonFile, writeJsonFile } from '../../base/json-file.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
@@ -113,7 +114,7 @@ export class BackupSchedule implements LoopBody {
     if (retry !== undefined) return retry.atMs - clock.monotonicMs()
     // A new assignment has no outcome and runs immediately, which tests a new secret.
     const outcome = this.#outcomeOf(backup)
-    const nowMs = clock.wallMs()
+    const nowMs = flooredTimeMs(clock)
     return deadlines(backup.schedule, { lastMs: outcome?.last?.takenMs, nowMs }).dueMs - nowMs
   }
 
@@ -181,7 +182,7 @@ export class BackupSchedule implements LoopBody {
     const { error } = outcome ?? (inherited === undefined ? stored : {})
     const { dueMs, overdueMs } = isDeepStrictEqual(last, stored.last)
       ? stored
-      : deadlines(backup.schedule, { lastMs: last?.takenMs, nowMs: clock.wallMs() })
+      : deadlines(backup.schedule, { lastMs: last?.takenMs, nowMs: flooredTimeMs(clock) })
     return { dueMs, overdueMs, ...withoutUndefined({ last, error, check: backup.status.check }) }
   }
 

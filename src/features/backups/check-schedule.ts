@@ -7,6 +7,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { backoffMs } from '../../base/backoff.ts'
+import { flooredTimeMs } from '../../base/clock.ts'
 import type { ClockAndLog } from '../../base/components.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import { readJsonFile, writeJsonFile } from '../../base/json-file.ts'
@@ -138,7 +139,7 @@ export class CheckSchedule implements LoopBody {
 
   /** A check from the future was timed by a wrong clock, and does not count. */
   #isRecent({ last }: CheckReport): boolean {
-    const ageMs = this.#components.clock.wallMs() - (last?.checkedMs ?? -Infinity)
+    const ageMs = flooredTimeMs(this.#components.clock) - (last?.checkedMs ?? -Infinity)
     return ageMs > -STEP_MS && ageMs < this.#budget().intervalMs
   }
 
@@ -160,7 +161,7 @@ export class CheckSchedule implements LoopBody {
     }
     try {
       const result = await check(backup, { ...budget, packs: previous?.last?.packs ?? [] })
-      const last = { ...result, checkedMs: Math.max(0, Math.round(clock.wallMs())) }
+      const last = { ...result, checkedMs: Math.max(0, Math.round(flooredTimeMs(clock))) }
       if (last.damage !== undefined) log.warn(last, 'a backup repository is damaged')
       this.#reports.set(secretId, { secretId, last })
       repeatAfter(last.damage === undefined ? intervalMs : retry.maxMs)

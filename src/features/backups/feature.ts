@@ -1,12 +1,13 @@
 /** Loads scheduled backups once a member has a part in them, and snapshots on first use. */
 import { existsSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
+import { glob } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { SnapshotComponents } from './routes.ts'
 import type { RunComponents } from './backup-run.ts'
 import type { BackupSchedule } from './backup-schedule.ts'
 import type { Agent } from '../../agent/agent.ts'
 import type { ProblemCheck } from '../../api/problems/problem.ts'
+import { flooredTimeMs, type Clock } from '../../base/clock.ts'
 import { Lazy } from '../../base/lazy.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import { VolumePauses } from '../../containers/volume-pauses.ts'
@@ -16,6 +17,9 @@ import type { Labels } from '../../store/specs/spec.ts'
 import type { Change } from '../../store/view.ts'
 import type { Feature } from '../../daemon/feature.ts'
 import type { Loop, LoopHandle } from '../../store/loops/loop.ts'
+import { discardTree } from '../../host/clean-ups.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
+import { ReadWriteLock } from '../../base/read-write-lock.ts'
 
 export const backups: Feature<SnapshotComponents> = {
   routes: [
@@ -26,19 +30,24 @@ export const backups: Feature<SnapshotComponents> = {
     },
   ],
   problems: problemCheck(() => undefined),
-  open({ base, options: { dataDirectory }, engine: { volumes }, swarm, api, whileMember }) {
+  open({ base, options: { dataDirectory }, engine, swarm, api, whileMember }) {
+    const { volumes, diskSpace } = engine
     const directory = join(volumes.copies.root, '.backups')
     const [staging, cacheDirectory] = [join(directory, 'staging'), join(directory, 'cache')]
     const network = { environment: process.env, certsDirectory: CERTS_DIRECTORY }
     const pauses = new VolumePauses({ ...api, volumes }, 'backup')
+    const cacheLock = new ReadWriteLock()
+    const shared = { ...base, volumes, diskSpace, network, cacheLock }
+    diskSpace.register('backup cache', async ({ isUrgent }) => {
+      if (!isUrgent || !cacheLock.isIdle) return false
+      return await cacheLock.exclusive(() => deleteCaches(directory))
+    })
     const componentsOf = ({ nodeId }: SwarmMember, agent: Agent): RunComponents => ({
-      ...base,
-      volumes,
+      ...shared,
       pauses,
       pairs: () => agent.controls.pairs(),
       localTasks: () => api.containers.list().map(({ task }) => task),
       paths: { dataDirectory, staging, cacheDirectory, checkCache: join(directory, 'check') },
-      network,
       lockRecords: new Lazy(async () => {
         const { LockRecords } = await import('./lock-records.ts')
         return await LockRecords.open({ ...base, nodeId }, join(directory, 'locks.json'))
@@ -51,20 +60,36 @@ export const backups: Feature<SnapshotComponents> = {
       schedule = running.use(member.loops.add(scheduleLoop(components, member, agent())))
       running.use(member.loops.add(checkLoop(components, member)))
       running.use(member.loops.add(assignmentLoop(components, member)))
+      volumes.saveKept = async (...request) => {
+        const { BackupRunner } = await import('./backup-run.ts')
+        return await new BackupRunner(components, member).saveKept(...request)
+      }
+      running.defer(() => void (volumes.saveKept = undefined))
     })
-    const snapshots = { ...base, volumes, cacheDirectory, network }
-    const problems = problemCheck(() => schedule?.body)
+    const snapshots = { ...shared, cacheDirectory }
+    const problems = problemCheck(() => schedule?.body, base.clock)
     return { components: { snapshots, member: () => swarm.member }, problems }
   },
 }
 
-function problemCheck(schedule: () => BackupSchedule | undefined): ProblemCheck {
+/** restic keeps a directory for each repository, named after its ID. */
+async function deleteCaches(directory: string): Promise<boolean> {
+  let hasDeleted = false
+  for await (const path of glob(`{cache,check}/${'[0-9a-f]'.repeat(64)}`, { cwd: directory })) {
+    await removeTree(join(directory, path))
+    hasDeleted = true
+  }
+  return hasDeleted
+}
+
+function problemCheck(schedule: () => BackupSchedule | undefined, clock?: Clock): ProblemCheck {
   return {
     kinds: ['backup-failing', 'backup-overdue', 'backup-damaged', 'backup-unchecked'],
     async load(replica) {
       if (replica.list('backups').length === 0) return () => []
       const { backupProblems } = await import('./problems.ts')
-      return (store, nowMs) => backupProblems(store, nowMs, schedule()?.current())
+      return (store, nowMs) =>
+        backupProblems(store, clock ? flooredTimeMs(clock) : nowMs, schedule()?.current())
     },
   }
 }
@@ -88,7 +113,7 @@ function scheduleLoop(
     async load({ signal }) {
       const { BackupRunner } = await import('./backup-run.ts')
       const { BackupSchedule } = await import('./backup-schedule.ts')
-      await rm(staging, { recursive: true, force: true })
+      await discardTree(components, staging)
       const runner = new BackupRunner(components, member)
       const run = runner.run.bind(runner)
       return await BackupSchedule.open(

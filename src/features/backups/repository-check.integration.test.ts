@@ -55,3 +55,12 @@ test("a check finds damage that the node's cache would hide", async (t) => {
   rmSync(world.path, { recursive: true })
   await t.throwsAsync(check(), { code: 'NOT_FOUND' })
 })
+
+test('a snapshot that is made with the clock behind has the time of the floor', async (t) => {
+  const world = new TestRepository(t)
+  const { repository } = await world.openOn('a')
+  await repository.create()
+  world.floorMs = Date.parse('2080-01-02T03:04:05Z')
+  await world.upload(repository)
+  t.regex(await world.restic('snapshots', '--json'), /"time":"2080-01-02T03:04:05Z"/)
+})

@@ -5,11 +5,11 @@
  * power cut would leave it behind. A prune can therefore make a check fail, and so can the network,
  * so damage is reported only once a second look has confirmed it.
  */
-import { rm } from 'node:fs/promises'
 import { SwarmError } from '../../base/errors.ts'
 import type { CheckResult } from './check-reports.ts'
 import type { Repository } from './repository.ts'
 import type { Restic } from './restic-commands.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 /** The limit for each run of `restic check`. */
 const CHECK_TIMEOUT_MS = 3_600_000
@@ -55,7 +55,7 @@ export async function checkRepository(
 
 async function findDamage(restic: Restic, request: CheckRequest): Promise<Damage | undefined> {
   const { scratch, usesCache, sampleMebibytes } = request
-  const clear = (): Promise<void> => rm(scratch, { recursive: true, force: true })
+  const clear = (): Promise<void> => removeTree(scratch)
   await using cleanUp = new AsyncDisposableStack()
   cleanUp.defer(clear)
   const check = async (flags: readonly string[], isCached: boolean) => {

@@ -1,6 +1,7 @@
 /** The operations on one restic repository, which other nodes may be using at the same time. */
 import * as z from 'zod'
 import { delay } from '../../base/clock.ts'
+import { flooredTimeMs, isClockBehind, wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
 import { isOlder } from '../../host/requirements/installed.ts'
@@ -77,6 +78,10 @@ export class Repository {
   async upload({ directory, names, tags, hostname }: Upload): Promise<string> {
     // The staging copy is new each time, so its inodes and times say nothing about its content.
     const flags = ['--json', '--quiet', '--force', '--cleanup-cache', `--host=${hostname}`]
+    // Skein orders snapshots by their tags, but restic's own `latest` and `forget` go by the time.
+    const { clock } = this.#components
+    if (isClockBehind(clock))
+      flags.push(`--time=${wallTimeText(flooredTimeMs(clock)).slice(0, 19).replace('T', ' ')}`)
     const args = ['backup', ...flags, ...tags.map((tag) => `--tag=${tag}`), '--', ...names]
     const result = await this.#runWithLock(args, UPLOAD_LOCK_ATTEMPTS, directory)
     const [, id] = /"snapshot_id":"([\da-f]+)"/.exec(this.restic.output(result)) ?? []

@@ -5,6 +5,7 @@ import { deadline } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { canRenameHost, failureText, resticVersion, runRestic } from './restic.ts'
 import type { ResticContext, ResticOptions, ResticResult } from './restic.ts'
+import type { ReadWriteLock } from '../../base/read-write-lock.ts'
 
 /** The default limit for a restic that hangs. */
 const QUERY_TIMEOUT_MS = 10 * 60_000
@@ -13,6 +14,8 @@ const DAMAGED = /load <(snapshot|index)\/\w+>: invalid data returned/
 
 export interface ResticComponents extends ResticContext {
   readonly cacheDirectory: string
+  /** Held by every command, so that the cache is not deleted under it. */
+  readonly cacheLock?: ReadWriteLock
   readonly signal: AbortSignal
 }
 
@@ -39,7 +42,12 @@ export class Restic {
   }
 
   /** Resolves whatever the exit code. @throws TIMED_OUT, ABORTED */
-  async run(args: readonly string[], more: CommandOptions = {}): Promise<ResticResult> {
+  run(args: readonly string[], more: CommandOptions = {}): Promise<ResticResult> {
+    const run = (): Promise<ResticResult> => this.#run(args, more)
+    return this.#components.cacheLock?.shared(run) ?? run()
+  }
+
+  async #run(args: readonly string[], more: CommandOptions): Promise<ResticResult> {
     const { clock, signal } = this.#components
     const { timeoutMs = QUERY_TIMEOUT_MS, cacheDirectory = this.#components.cacheDirectory } = more
     await mkdir(cacheDirectory, { recursive: true, mode: 0o700 })

@@ -101,7 +101,9 @@ export async function runRestic(
   const restic = await requireProgram(PROGRAMS.restic)
   const [file = '', ...rest] = [...guard, ...namespacePrefix(more), restic, ...options, ...args]
   const directories = { RESTIC_CACHE_DIR: cacheDirectory, TMPDIR: cacheDirectory }
-  const env = { ...toolEnvironment(), ...settings.variables, ...variables, ...directories }
+  // restic reads `--time` as a local time.
+  const zone = args.some((arg) => arg.startsWith('--time=')) && { TZ: 'UTC' }
+  const env = { ...toolEnvironment(), ...zone, ...settings.variables, ...variables, ...directories }
   signal.throwIfAborted()
   const child = spawn(file, rest, { cwd: directory, env, stdio: ['ignore', 'pipe', 'pipe'] })
   const stop = (): void => {
@@ -183,7 +185,7 @@ export function failureText(
   const known = KNOWN_FAILURES.find(([pattern]) => pattern.test(errors))
   if (known !== undefined) return known[1]
   const { RESTIC_REPOSITORY: repository = '' } = variables
-  const path = /^(?:sftp:(?:\/\/[^/]*\/|[^:]*:)|s3:(?:https?:\/\/)?[^/]*\/|local:)?(.*?)\/*$/s
+  const path = /^(?:sftp:(?:\/\/[^/]*\/|[^:]*:)|s3:(?:https?:\/\/)?[^/]*\/|local:)?(.*[^/]|)/s
   const values: (readonly [string, string])[] = [
     ...Object.entries(variables),
     ['PATH', path.exec(repository)?.[1] ?? ''],

@@ -19,6 +19,7 @@ import { Repository } from './repository.ts'
 import { SnapshotReader } from './snapshot-reader.ts'
 import { tagsOf } from './snapshots.ts'
 import { stageVolumes } from './staging.ts'
+import { Reclaimer } from '../../host/reclaimer.ts'
 
 /** `user::rwx, user:1000:r--, group::r-x, mask::r-x, other::---` */
 const ACL = Buffer.from(
@@ -67,8 +68,9 @@ async function stage(t: ExecutionContext) {
   fs.mkdirSync(staging)
   const findLive = () => Promise.resolve({ volume, id: 'id' })
   const request = { names: ['db'], directory: staging, findLive, signal }
-  const staged = await stageVolumes({ ...base, volumes, pauses: { whilePaused } }, request)
-  return { components: { ...base, volumes }, directory, volume, staged, expected }
+  const components = { ...base, volumes, diskSpace: new Reclaimer(base, directory) }
+  const staged = await stageVolumes({ ...components, pauses: { whilePaused } }, request)
+  return { components, directory, volume, staged, expected }
 }
 
 testRequiring('root')('a staging copy equals the volume during the pause', async (t) => {

@@ -9,6 +9,7 @@ import { localMounts } from '../../control/model/task-volumes.ts'
 import { parseResticSettings } from '../../formats/restic-settings.ts'
 import { backupLabelsOf, findBackupSecret } from '../../store/backup-secrets.ts'
 import { siteOf } from '../../store/specs/node-labels.ts'
+import { nameBeforeKept } from '../../store/specs/local-volume.ts'
 import { SWARM_STATE } from '../../store/tables/backups.ts'
 import { CONTENT, type Secret } from '../../store/tables/secrets.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -18,6 +19,7 @@ import { json, type JsonReply } from '../../http/reply.ts'
 import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
 import { findRequestedNode, relayToNode } from '../../api/nodes/node-requests.ts'
+import { isSnapshotOf } from './snapshots.ts'
 import type { ApiComponents } from '../../api/components.ts'
 import { snapshotBody, STATE_NAME } from './api-types.ts'
 import { grantedContent } from './backup-run.ts'
@@ -40,7 +42,7 @@ export function snapshotRoutes(components: ApiComponents & SnapshotComponents): 
         operation: async (snapshots, repository, { Volume }) => {
           const store = components.context()?.store
           const all = await snapshots.list(repository, store && checkResults(store))
-          return all.filter((snapshot) => Volume === undefined || snapshot.Volume === Volume)
+          return all.filter((snapshot) => Volume === undefined || isSnapshotOf(snapshot, Volume))
         },
       }),
     ),
@@ -110,7 +112,9 @@ function findSettings(
   const store = components.context()?.store
   if (store === undefined) throw unknownRepository('this node is not part of a swarm')
   const secret =
-    name === undefined ? configuredSecret(store, Volume) : store.find('secrets', 'name', name)[0]
+    name === undefined
+      ? configuredSecret(store, nameBeforeKept(Volume ?? '') ?? Volume)
+      : store.find('secrets', 'name', name)[0]
   if (secret === undefined) throw new SwarmError('NOT_FOUND', `secret ${name} not found`)
   const subject = `secret ${secret.spec.Name}`
   const member = components.member()

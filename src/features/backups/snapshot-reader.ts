@@ -1,5 +1,5 @@
 /** Lists and restores snapshots. It needs only the repository's settings, and not a swarm. */
-import { lstat, mkdtemp, readFile, rename, rm } from 'node:fs/promises'
+import { lstat, mkdtemp, readFile, rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import { STATE_NAME, type RestoreJson, type SnapshotJson } from './api-types.ts'
 import { delay, type Clock } from '../../base/clock.ts'
@@ -14,6 +14,8 @@ import { Repository } from './repository.ts'
 import type { NetworkSettings } from './restic-network.ts'
 import { STATE_FILE, chooseSnapshot, snapshotRows, type Snapshot } from './snapshots.ts'
 import type { ResticSettings } from '../../formats/restic-settings.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
+import type { DiskSpace } from '../../host/reclaimer.ts'
 
 /** restic knows nothing of the disk reserve, so the free space is checked while it writes. */
 const SPACE_CHECK_MS = 200
@@ -38,6 +40,7 @@ export interface ReaderComponents {
   readonly volumes: VolumeStore
   readonly network: NetworkSettings
   readonly cacheDirectory: string
+  readonly diskSpace: DiskSpace
 }
 
 export class SnapshotReader {
@@ -68,28 +71,33 @@ export class SnapshotReader {
     reference: string,
     site?: string,
   ): Promise<RestoreJson> {
-    const fill = async (directory: string, id: string): Promise<void> => {
-      await this.#extract(request, { id, name, directory })
+    const fill = async (directory: string, { ID: id, Volume }: SnapshotJson): Promise<void> => {
+      await this.#extract(request, { id, name: Volume, directory })
       // restic has created the volume's directory inside the one that it has to replace.
       const outer = `${directory}~`
       await rename(directory, outer)
       await using cleanUp = new AsyncDisposableStack()
-      cleanUp.defer(() => rm(outer, { recursive: true }))
-      await rename(join(outer, name), directory)
+      cleanUp.defer(() => removeTree(outer))
+      await rename(join(outer, Volume), directory)
       // Any node with the password can write to the repository.
       if ((await lstat(directory)).isDirectory() && (await listTree(directory)).skippedFiles === 0)
         return
       const problem = 'has device files or no directory, so Skein did not make it'
       throw new SwarmError('FAILED_PRECONDITION', `the snapshot of volume ${name} ${problem}`)
     }
-    const { volumes } = this.#components
+    const { volumes, diskSpace } = this.#components
     const { repository, snapshots } = await this.#open(request)
     const chosen = chooseSnapshot(snapshots, name, reference, site)
-    const { ID: id, Size: size } = chosen.Snapshot
-    if (!repository.restoresHoles && size > (await bytesAboveReserve(volumes.copies.root)))
+    const { Size: size } = chosen.Snapshot
+    const available = await diskSpace.reclaim(size, request)
+    if (!repository.restoresHoles && size > available)
       throw noSpaceError(`the snapshot needs ${sizeText(size)}`)
     const options = { keepsOld: true }
-    const KeptAs = await volumes.replace(name, (directory) => fill(directory, id), options)
+    const KeptAs = await volumes.replace(
+      name,
+      (directory) => fill(directory, chosen.Snapshot),
+      options,
+    )
     return { ...chosen, KeptAs }
   }
 
@@ -102,7 +110,7 @@ export class SnapshotReader {
       if ((await lstat(path)).isFile()) return { ...chosen, Data: await readFile(path, 'base64') }
       throw new SwarmError('FAILED_PRECONDITION', `the snapshot has no file ${STATE_FILE}`)
     } finally {
-      await rm(directory, { recursive: true, force: true })
+      await removeTree(directory)
     }
   }
 

@@ -36,6 +36,30 @@ test('retention counts by volume ID and sequence, whatever the hosts and clocks'
   t.deepEqual([expired(4), expired(2), expired(1)], [[], ['a5', 'a4'], ['a6', 'a5', 'a4']])
 })
 
+test('a saved kept volume is chosen by its ID under either name, but never as the latest', (t) => {
+  const name = 'db-kept-20270101-120000'
+  const kept = { ...content({ [name]: 'same' }), isKept: true }
+  const snapshots = repository(content({ db: 'same' }), kept)
+  t.is(chooseSnapshot(snapshots, 'db', 'latest').Snapshot.ID, 'a0')
+  t.throws(() => chooseSnapshot(snapshots, name, 'latest'), {
+    code: 'NOT_FOUND',
+    message: /with --snapshot a1$/,
+  })
+  for (const volume of ['db', name])
+    t.like(chooseSnapshot(snapshots, volume, 'a1').Snapshot, { Volume: name, Kept: true })
+  t.false(
+    tagsOf(kept, 1).some((tag) => tag.startsWith('skein=')),
+    'release 0.4.0 ignores it',
+  )
+})
+
+test("a saved kept volume pushes out neither backups nor another swarm's kept volumes", (t) => {
+  const kept = (id: string) => ({ ...content({ 'db-kept-20270101-120000': id }), isKept: true })
+  const snapshots = repository(kept('other'), content({ db: 'own' }), kept('own'), kept('own'))
+  const expired = expiredSnapshots(snapshots, kept('own'), 2).map(({ id }) => id)
+  t.deepEqual(expired, ['a2'])
+})
+
 test('a snapshot stays while any of its volumes needs it', (t) => {
   const [both, next] = [content({ db: 'lost', log: 'log' }), content({ db: 'fresh', log: 'log' })]
   const expired = expiredSnapshots(repository(both, both, next), next, 1).map(({ id }) => id)

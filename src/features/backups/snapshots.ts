@@ -8,6 +8,7 @@ import { STATE_NAME, type SnapshotJson } from './api-types.ts'
 import { invalidArgument, SwarmError } from '../../base/errors.ts'
 import { shellWord } from '../../base/wording.ts'
 import { sizeText } from '../../formats/size-text.ts'
+import { nameBeforeKept } from '../../store/specs/local-volume.ts'
 import { ANCESTORS_MAX } from '../../store/specs/volume-version.ts'
 
 export const SHORT_ID_LENGTH = 8
@@ -33,6 +34,8 @@ export interface SnapshotContent {
   /** Present if the service has replicas at each site. */
   readonly site?: string | undefined
   readonly volumes: readonly SavedVolume[]
+  /** Set for volumes that a takeover had kept. Their tags hide them from release 0.4.0. */
+  readonly isKept?: boolean
 }
 
 export interface Snapshot extends SnapshotContent {
@@ -54,13 +57,14 @@ const listSchema = z
   .nullable()
 
 export function tagsOf(content: SnapshotContent, sequence: number): string[] {
-  const { service, replica, site, volumes } = content
+  const { service, replica, site, volumes, isKept } = content
   return [
     `sequence=${sequence}`,
     ...(service === '' ? [] : [`service=${service}`, `replica=${encodeURIComponent(replica)}`]),
     ...(site === undefined ? [] : [`site=${encodeURIComponent(site)}`]),
     ...volumes.flatMap(({ name, id, sizeBytes, branches = [] }) => {
       if (name === STATE_NAME) return ['swarm-state', `skein=:${id}:${sizeBytes}`]
+      if (isKept === true) return [`kept=${name}:${id}:${sizeBytes}`]
       return [`volume=${name}`, [`skein=${name}`, id, sizeBytes, ...branches].join(':')]
     }),
   ]
@@ -71,14 +75,16 @@ export function parseSnapshots(output: string): Snapshot[] {
   const snapshots = (listSchema.parse(JSON.parse(output)) ?? []).map(({ tags, ...snapshot }) => {
     const valueOf = (key: string): string => new URLSearchParams(tags.join('&')).get(key) ?? ''
     const volumes = tags.flatMap((tag) => {
-      const [, name, id, size, rest] = /^skein=([\w.-]*):(\w+):(\d+)((?::\w+)*)$/.exec(tag) ?? []
+      const [, name, id, size, rest] =
+        /^(?:skein|kept)=([\w.-]*):(\w+):(\d+)((?::\w+)*)$/.exec(tag) ?? []
       if (id === undefined) return []
       const branches = rest?.split(':').slice(1)
       return { name: name || STATE_NAME, id, sizeBytes: Number(size), branches }
     })
     const sequence = /^\d{1,15}$/.test(valueOf('sequence')) ? Number(valueOf('sequence')) : 0
     const owner = { service: valueOf('service'), replica: valueOf('replica') }
-    return { ...snapshot, ...owner, site: valueOf('site') || undefined, sequence, volumes }
+    const kept = valueOf('kept') !== '' && { isKept: true }
+    return { ...snapshot, ...owner, ...kept, site: valueOf('site') || undefined, sequence, volumes }
   })
   return snapshots
     .filter(({ volumes }) => volumes.length > 0)
@@ -88,6 +94,7 @@ export function parseSnapshots(output: string): Snapshot[] {
 /**
  * Returns the earlier snapshots that a service no longer needs after a backup of `content`. The
  * count applies to each volume ID, so a new volume never pushes out the snapshots of a lost one.
+ * Snapshots of kept volumes are counted separately.
  *
  * While `isProvisional`, the branch may still lose to the one that it was started from, whose
  * snapshots may also be newer than the copy on which it began. It then expires only its own.
@@ -101,6 +108,7 @@ export function expiredSnapshots(
   const isOnBranch = (saved: SavedVolume): boolean =>
     content.volumes.some((volume) => isSameBranch(volume, saved))
   const own = earlier.filter((snapshot, position) => {
+    if (snapshot.isKept !== content.isKept) return false
     if (isProvisional && !snapshot.volumes.some(isOnBranch)) return false
     return (
       snapshot.service === content.service && leadsTo(content, snapshot, earlier.slice(0, position))
@@ -192,10 +200,16 @@ function assertOneBranch(snapshots: readonly Snapshot[], chosen: SnapshotJson): 
 export function snapshotRows(snapshots: readonly Snapshot[]): SnapshotJson[] {
   return snapshots.flatMap(({ id: ID, time: Time, site: Site, volumes, ...snapshot }) => {
     const owner = { Service: snapshot.service, Replica: snapshot.replica, Node: snapshot.hostname }
+    const kept = snapshot.isKept === true && { Kept: true }
     return volumes.map(({ name, id, sizeBytes }) => {
-      return { ID, Time, Volume: name, VolumeID: id, Size: sizeBytes, ...owner, Site }
+      return { ID, Time, Volume: name, VolumeID: id, Size: sizeBytes, ...owner, Site, ...kept }
     })
   })
+}
+
+/** A kept volume is also found under its original name. */
+export function isSnapshotOf({ Volume, Kept }: SnapshotJson, volume: string): boolean {
+  return Volume === volume || (Kept === true && nameBeforeKept(Volume) === volume)
 }
 
 /**
@@ -222,6 +236,21 @@ function rowsOfSite(rows: SnapshotJson[], reference: string, site: string): Snap
   )
 }
 
+function notFound(snapshots: readonly Snapshot[], volume: string, reference: string): SwarmError {
+  const isLatest = reference === 'latest'
+  const kept = snapshotRows(snapshots).findLast(({ Kept, Volume }) => Kept && Volume === volume)
+  const problem = `there is no snapshot ${isLatest ? '' : `"${reference}" `}of ${subjectOf(volume)}`
+  const message =
+    isLatest && kept !== undefined
+      ? `a kept volume is never "latest"; restore it with --snapshot ${shortId(kept)}`
+      : `${problem}; list them with: skein volume snapshots`
+  return new SwarmError('NOT_FOUND', message)
+}
+
+function subjectOf(volume: string): string {
+  return volume === STATE_NAME ? "the swarm's state" : `volume ${volume}`
+}
+
 /** Resolves `latest` or a prefix of an ID, within `site`. @throws NOT_FOUND, INVALID_ARGUMENT */
 export function chooseSnapshot(
   snapshots: readonly Snapshot[],
@@ -229,16 +258,14 @@ export function chooseSnapshot(
   reference: string,
   site = '',
 ): { readonly Snapshot: SnapshotJson; readonly Warnings: string[] } {
-  const subject = volume === STATE_NAME ? "the swarm's state" : `volume ${volume}`
-  const all = snapshotRows(snapshots).filter(({ Volume }) => Volume === volume)
-  const rows = site === '' ? all : rowsOfSite(all, reference, site)
+  const subject = subjectOf(volume)
   const isLatest = reference === 'latest'
+  const eligible = snapshots.filter(({ isKept }) => !isLatest || isKept !== true)
+  const all = snapshotRows(eligible).filter((row) => isSnapshotOf(row, volume))
+  const rows = site === '' ? all : rowsOfSite(all, reference, site)
   const matches = isLatest ? rows : rows.filter(({ ID }) => reference && ID.startsWith(reference))
   const chosen = matches.at(-1)
-  if (chosen === undefined) {
-    const problem = `there is no snapshot ${isLatest ? '' : `"${reference}" `}of ${subject}`
-    throw new SwarmError('NOT_FOUND', `${problem}; list them with: skein volume snapshots`)
-  }
+  if (chosen === undefined) throw notFound(snapshots, volume, reference)
   if (!isLatest) {
     if (matches.length === 1) return { Snapshot: chosen, Warnings: [] }
     throw invalidArgument(`several snapshots begin with "${reference}"`)

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { sizeText } from '../../formats/size-text.ts'
-import { bytesAboveReserve } from '../../host/disk-space.ts'
+import type { DiskSpace } from '../../host/reclaimer.ts'
 import { DiskReserve } from '../../image/storage/disk-reserve.ts'
 import type { LiveVolume } from './live-volume.ts'
 import type { SavedVolume } from './snapshots.ts'
@@ -15,11 +15,14 @@ import type { VolumeStore } from '../../volumes/volume-store.ts'
 /** Passes before the pause. They end early once one of them finds little that has changed. */
 const PASSES_MAX = 3
 const SMALL_CHANGE_BYTES = 16 << 20
+/** Leaves room for what the volumes gain during the backup, and for restic's temporary files. */
+const GROWTH_FACTOR = 1.1
 
 export interface StagingComponents {
   readonly volumes: VolumeStore
   readonly pauses: Pick<VolumePauses, 'whilePaused'>
   readonly clock: Clock
+  readonly diskSpace: DiskSpace
 }
 
 interface StagingRequest {
@@ -28,6 +31,8 @@ interface StagingRequest {
   readonly directory: string
   /** Returns a volume and its ID, or throws if the volume must not be backed up. */
   readonly findLive: (name: string) => Promise<LiveVolume>
+  /** The last resort if the copy does not fit. */
+  readonly removeKept?: (bytes: number) => Promise<void> | undefined
   readonly signal: AbortSignal
 }
 
@@ -43,12 +48,16 @@ export async function stageVolumes(
   components: StagingComponents,
   request: StagingRequest,
 ): Promise<StagedCopy> {
-  const { clock, volumes } = components
+  const { clock, volumes, diskSpace } = components
   const { names, directory, signal } = request
   const live = await volumes.exclusively(names, () => Promise.all(names.map(request.findLive)))
   const sizes = await Promise.all(live.map(({ volume }) => volumes.spaceUsedBy(volume)))
   const neededBytes = sizes.reduce((sum, size) => sum + size, 0)
-  if (neededBytes > (await bytesAboveReserve(directory))) throw noSpaceError(neededBytes)
+  if (neededBytes > (await diskSpace.reclaim(neededBytes * GROWTH_FACTOR, { signal }))) {
+    await request.removeKept?.(neededBytes)
+    if (neededBytes > (await diskSpace.reclaim(0, { signal }))) throw noSpaceError(neededBytes)
+  }
+  // The last pass pauses the containers, so it must not wait for room.
   const reserve = new DiskReserve(directory)
   const claimSpace = (bytes: number): Promise<void> =>
     reserve.consume(bytes).catch((error: unknown) => {

@@ -1,6 +1,6 @@
 /** Gets the images that a Dockerfile names through the image store, and copies them to Buildah. */
 import { createWriteStream } from 'node:fs'
-import { mkdir, rm, stat, writeFile } from 'node:fs/promises'
+import { mkdir, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { SwarmError, errorText } from '../../base/errors.ts'
@@ -16,6 +16,7 @@ import { parseServerAddress, splitName } from '../../image/registry/endpoints.ts
 import type { Buildah } from './buildah/buildah.ts'
 import { configForBuildah, imageSettings } from './image-config.ts'
 import type { BuildRequest } from './interfaces.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 /** The format in which Buildah builds. */
 const DOCKER_TYPES = {
@@ -109,6 +110,8 @@ export async function copyToBuildah(
   image: BaseImage,
   { directory, signal }: { readonly directory: string; readonly signal: AbortSignal },
 ): Promise<void> {
+  // A build that has filled the disk runs again in the same directory.
+  await removeTree(directory)
   await mkdir(directory)
   const layers: Descriptor[] = []
   for (const { diffId, read } of image.layers) {
@@ -128,7 +131,7 @@ export async function copyToBuildah(
   await buildah.run(['pull', '--quiet', `--signature-policy=${policy}`, `dir:${directory}`], {
     signal,
   })
-  await rm(directory, { recursive: true })
+  await removeTree(directory)
 }
 
 function keyOf(reference: string, platform: Platform): string {

@@ -7,7 +7,7 @@
  * is therefore synced, in the background, before `cache.json` is written, and an image that it
  * does not list is removed when the cache is opened.
  */
-import { lstat, readdir, rm } from 'node:fs/promises'
+import { lstat, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
 import type { Clock } from '../../base/clock.ts'
@@ -21,6 +21,7 @@ import { lastInstruction } from './image-config.ts'
 import type { CachePruning, CacheRecord } from './interfaces.ts'
 import { totalBytes } from '../../base/numbers.ts'
 import type { ClockAndLog } from '../../base/components.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 /** A cache with another version is discarded. Raise this when cached layers may be wrong. */
 const CACHE_VERSION = 2
@@ -183,7 +184,7 @@ export class BuildCache {
     if (victims.size === 0) return
     if (victims.size === records.length) return await this.clear()
     if (victims.has(CACHE_MOUNTS_ID)) {
-      for (const path of await this.#buildah.cacheMounts()) await rm(path, { recursive: true })
+      for (const path of await this.#buildah.cacheMounts()) await removeTree(path)
       const { [CACHE_MOUNTS_ID]: _removed, ...usage } = this.#state.usage
       this.#save({ ...this.#state, usage, cacheMountBytes: 0 })
     }

@@ -16,6 +16,9 @@ import {
 import { TreeReader, chunksOf } from '../../host/files/tree-reader.ts'
 import { decompress } from '../../image/archives/decompression.ts'
 import { DiskReserve } from '../../image/storage/disk-reserve.ts'
+import { removeEntry } from '../../host/files/tree-removal.ts'
+import { withTimeLimit } from '../../base/time-limit.ts'
+import type { DiskSpace } from '../../host/reclaimer.ts'
 
 /** Maximum size of a context's tar, after decompression. */
 export const CONTEXT_BYTES_MAX = 4 * 1024 ** 3
@@ -28,6 +31,7 @@ const DEFAULT_NAMES = ['Dockerfile', 'dockerfile', 'Containerfile']
 interface UnpackOptions {
   readonly dockerfile: string | undefined
   readonly bytesMax: number
+  readonly diskSpace?: DiskSpace
   readonly signal: AbortSignal
 }
 
@@ -43,11 +47,11 @@ export interface BuildContext {
 export async function unpackContext(
   archive: AsyncIterable<Uint8Array>,
   directory: string,
-  { dockerfile, bytesMax, signal }: UnpackOptions,
+  { dockerfile, bytesMax, diskSpace, signal }: UnpackOptions,
 ): Promise<BuildContext> {
   await mkdir(directory, { recursive: true })
   const hash = createHash('sha256')
-  const reserve = new DiskReserve(directory)
+  const reserve = new DiskReserve(directory, diskSpace)
   const chunks = async function* (): AsyncGenerator<Uint8Array, void> {
     let sizeBytes = 0
     for await (const chunk of decompress(archive, {
@@ -118,11 +122,14 @@ export async function matchFiles(
 }
 
 async function matchNames(root: string, parent: string, pattern: string): Promise<string[]> {
-  // An ignore file has the same wildcards. The slashes keep "#", "!" and spaces literal.
-  const rules = IgnoreRules.parse(`/${pattern.replaceAll(/\*+/g, '*')}/`, 'the source of COPY')
+  const subject = 'the source of COPY'
   await using directory = await openInRoot(root, parent || '/')
   const names = (await directory?.names()) ?? []
-  return names.map(fromByteString).filter((name) => rules.excludes(name))
+  return withTimeLimit(subject, () => {
+    // An ignore file has the same wildcards. The slashes keep "#", "!" and spaces literal.
+    const rules = IgnoreRules.parse(`/${pattern.replaceAll(/\*+/g, '*')}/`, subject)
+    return names.map(fromByteString).filter((name) => rules.excludes(name))
+  })
 }
 
 /** Hashes the names, modes and contents of the files at `path`, but not their times. */
@@ -160,10 +167,14 @@ async function readDockerfile(
  * exclude them. This removes those of `paths` that COPY should not see.
  */
 async function removeIgnored(directory: string, paths: readonly string[]): Promise<void> {
-  const rules = IgnoreRules.parse((await readText(directory, IGNORE_FILE)) ?? '', IGNORE_FILE)
-  for (const path of paths.filter((candidate) => rules.excludes(candidate))) {
+  const text = (await readText(directory, IGNORE_FILE)) ?? ''
+  const ignored = withTimeLimit(IGNORE_FILE, () => {
+    const rules = IgnoreRules.parse(text, IGNORE_FILE)
+    return paths.filter((path) => rules.excludes(path))
+  })
+  for (const path of ignored) {
     await using location = await findInRoot(directory, path, { followsLast: false })
-    if (location.stats !== undefined) await location.directory.remove(location.name)
+    if (location.stats !== undefined) await removeEntry(location.directory, location.name)
   }
 }
 

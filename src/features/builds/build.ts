@@ -33,6 +33,7 @@ import type { BuildPlan, Source, Stage } from './dockerfile/stages.ts'
 import { EMPTY_DIRECTORY, StepFiles } from './dockerfile/step-files.ts'
 import { finishConfig } from './image-config.ts'
 import type { BuildRequest } from './interfaces.ts'
+import { withTimeLimit } from '../../base/time-limit.ts'
 
 interface BuildComponents extends ImageSources {
   readonly buildah: Buildah
@@ -72,7 +73,8 @@ export class Build {
       await this.#resolveBases(plan)
       plan = this.#completePlan(plan)
     }
-    assertSupported(plan, (await buildah.installation()).version)
+    const { version } = await buildah.installation()
+    withTimeLimit('Dockerfile', () => assertSupported(plan, version))
     const bases = await this.#resolveBases(plan)
     warn(this.#request, this.#request.gate?.admitRunSteps(runSteps(plan)))
     this.#checkPlatforms(plan, bases)
@@ -239,7 +241,9 @@ export class Build {
         fileBytesMax: await guard.availableBytes(),
       })
     } catch (error) {
-      throw isSwarmError(error, 'RUNTIME_FAILED') ? log.explain(error) : error
+      throw isSwarmError(error, 'RUNTIME_FAILED')
+        ? withTimeLimit('Dockerfile', () => log.explain(error))
+        : error
     }
     return (await readFile(files.imageId, 'utf8')).trim().replace('sha256:', '')
   }

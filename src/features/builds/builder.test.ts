@@ -1,10 +1,12 @@
-import { readdir } from 'node:fs/promises'
+import { mkdir, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
 import test from 'ava'
 import { buildTar, stream, temporaryDirectory } from '../../image/testing/image-fixtures.ts'
 import type { Member } from '../../image/testing/image-fixtures.ts'
 import { readHostLimits } from '../../runtime/oci/host-limits.ts'
+import { copyToBuildah, type BaseImage } from './base-images.ts'
+import type { Buildah } from './buildah/buildah.ts'
 import { findFile, hashFiles, matchFiles, unpackContext } from './build-context.ts'
 import { ulimitArguments } from './buildah/build-arguments.ts'
 
@@ -122,4 +124,17 @@ test('a pattern matches hidden files and follows links only inside the context',
   for (const [pattern, count] of Object.entries(counts)) {
     t.is((await matchFiles(context, pattern)).length, count, pattern)
   }
+})
+
+test('a base image can be prepared again after an attempt that filled the disk', async (t) => {
+  await using work = await temporaryDirectory()
+  const directory = join(work.path, 'base')
+  await mkdir(directory)
+  await writeFile(join(directory, 'partial layer'), '')
+  let offered: string[] = []
+  const buildah = { run: async () => void (offered = await readdir(directory)) }
+  const image = { id: 'config', config: Buffer.from('{}'), layers: [] }
+  const options = { directory, signal: OPTIONS.signal }
+  await copyToBuildah(buildah as unknown as Buildah, image as unknown as BaseImage, options)
+  t.deepEqual(offered.toSorted(), ['config', 'manifest.json', 'policy.json'])
 })

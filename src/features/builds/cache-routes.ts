@@ -3,7 +3,7 @@ import { SwarmError } from '../../base/errors.ts'
 import type { Builder, CacheRecord, BuilderComponents } from './interfaces.ts'
 import { Filters } from '../../http/filters.ts'
 import { prunePredicate } from '../../http/prune-filters.ts'
-import { json, type Reply } from '../../http/reply.ts'
+import { json, type JsonReply } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import type { ApiComponents } from '../../api/components.ts'
 import { pruneEvent } from '../../containers/local-events.ts'
@@ -26,7 +26,7 @@ export async function buildCacheUsage(builder: Builder): Promise<BuildCacheJson>
 export async function pruneBuildCache(
   components: ApiComponents & BuilderComponents,
   request: ApiRequest,
-): Promise<Reply> {
+): Promise<JsonReply<{ CachesDeleted: string[] | null; SpaceReclaimed: number }>> {
   const { query, signal } = request
   const filters = Filters.parse(query, FILTERS)
   const until = [...filters.values('until'), ...filters.values('unused-for')]

@@ -5,6 +5,9 @@ import { Lazy } from '../../base/lazy.ts'
 import type { Builder, BuilderComponents } from './interfaces.ts'
 import type { Feature, FeatureNode } from '../../daemon/feature.ts'
 
+/** Unless something needs the room, the cache is kept for this long after a build or a start. */
+const IDLE_MS = 24 * 3_600_000
+
 export const builds: Feature<BuilderComponents> = {
   routes: [
     {
@@ -17,6 +20,10 @@ export const builds: Feature<BuilderComponents> = {
     return {
       components: { builder },
       buildCache: async () => (await import('./cache-routes.ts')).buildCacheUsage(builder),
+      async pruneBuildCache(request) {
+        const { pruneBuildCache } = await import('./cache-routes.ts')
+        return (await pruneBuildCache({ ...node.api, builder }, request)).body
+      },
     }
   },
 }
@@ -31,9 +38,9 @@ function openBuilder({ base, options, started, engine }: FeatureNode): Builder {
   const builder = new Lazy(async () => {
     const { NodeBuilder } = await import('./node-builder.ts')
     const { BuildImages } = await import('./build-images.ts')
-    const { images: store, runtimes } = engine
+    const { images: store, runtimes, diskSpace } = engine
     const images = new BuildImages(store.commands.components)
-    return await NodeBuilder.open({ ...base, store, runtimes, images }, directory)
+    return await NodeBuilder.open({ ...base, store, runtimes, images, diskSpace }, directory)
   })
   // The API server closes first, which cancels the builds.
   started.defer(async () => await (await builder.peek())?.settled())
@@ -44,8 +51,16 @@ function openBuilder({ base, options, started, engine }: FeatureNode): Builder {
       base.log.warn({ err: error }, 'failed to clean up after an interrupted build')
     })
   }
+  let lastBuildMs = base.clock.monotonicMs()
+  engine.diskSpace.register('build cache', async ({ isUrgent }) => {
+    const isIdle = base.clock.monotonicMs() - lastBuildMs >= IDLE_MS
+    return (isUrgent || isIdle) && existsSync(directory) && (await builder.get()).reclaimCache()
+  })
   return {
-    build: async (request) => (await builder.get()).build(request),
+    async build(request) {
+      lastBuildMs = base.clock.monotonicMs()
+      return await (await builder.get()).build(request)
+    },
     cacheRecords: async () => (existsSync(directory) ? (await builder.get()).cacheRecords() : []),
     pruneCache: async (pruning) =>
       existsSync(directory) ? (await builder.get()).pruneCache(pruning) : [],

@@ -5,7 +5,7 @@
  * storage at a time, so whatever is left there afterwards can be removed. Each build has a
  * directory under `work/` until it has cleaned up, so a new daemon notices an interrupted one.
  */
-import { mkdir, mkdtemp, rm } from 'node:fs/promises'
+import { mkdir, mkdtemp } from 'node:fs/promises'
 import { join } from 'node:path'
 import { SwarmError, errorText, isSwarmError, isDiskFullError } from '../../base/errors.ts'
 import { Semaphore } from '../../base/semaphore.ts'
@@ -29,11 +29,16 @@ import { parseDockerfile, type Dockerfile } from './dockerfile/instructions.ts'
 import { planBuild, type BuildPlan } from './dockerfile/stages.ts'
 import type { BuildRequest, Builder, BuiltImage, CachePruning, CacheRecord } from './interfaces.ts'
 import type { ClockAndLog } from '../../base/components.ts'
+import { cleanUp, type CleanUpComponents } from '../../host/clean-ups.ts'
+import { listDirectory } from '../../base/json-file.ts'
+import { withTimeLimit } from '../../base/time-limit.ts'
+import type { Reclaimer } from '../../host/reclaimer.ts'
 
 /** Maximum number of builds that are running, waiting or receiving their context. */
 const BUILDS_MAX = 32
 
-interface BuilderComponents extends ClockAndLog, ImageSources {
+interface BuilderComponents extends ClockAndLog, CleanUpComponents, ImageSources {
+  readonly diskSpace: Pick<Reclaimer, 'reclaim' | 'retryIfFull'>
   readonly runtimes?: Pick<Runtimes, 'builtin' | 'defaultSandbox'>
 }
 
@@ -71,7 +76,8 @@ export class NodeBuilder implements Builder {
       await cache.removeUnsynced()
       await buildah.storage.verify()
     })
-    await rm(join(directory, 'work'), { recursive: true, force: true })
+    const work = join(directory, 'work')
+    for (const name of await listDirectory(work)) await cleanUp(components, join(work, name))
     return builder
   }
 
@@ -100,6 +106,13 @@ export class NodeBuilder implements Builder {
     return this.#storageLock.run(pruning.signal, () => this.#cache.prune(pruning))
   }
 
+  /** Empties the cache, unless a build is using it. Returns whether it had any records. */
+  async reclaimCache(): Promise<boolean> {
+    if (!this.#storageLock.hasFreeSlot) return false
+    const { signal } = new AbortController()
+    return (await this.pruneCache({ matches: () => true, keepBytes: 0, signal })).length > 0
+  }
+
   /** Resolves when the builds in progress have ended and cleaned up. */
   async settled(): Promise<void> {
     await Promise.allSettled(this.#builds)
@@ -116,13 +129,14 @@ export class NodeBuilder implements Builder {
     await mkdir(parent, { recursive: true })
     const workDirectory = await mkdtemp(`${parent}/`)
     try {
-      const options = { dockerfile, signal, bytesMax: CONTEXT_BYTES_MAX }
+      const { diskSpace } = this.#components
+      const options = { dockerfile, signal, diskSpace, bytesMax: CONTEXT_BYTES_MAX }
       const context = await unpackContext(request.context, join(workDirectory, 'context'), options)
-      const parsed = parseDockerfile(context.dockerfile)
+      const parsed = withTimeLimit('Dockerfile', () => parseDockerfile(context.dockerfile))
       const plans = platforms.map((platform) =>
         planBuild(parsed, { target, buildArgs, platform, host }),
       )
-      for (const plan of plans) assertSupported(plan, version)
+      withTimeLimit('Dockerfile', () => plans.forEach((plan) => assertSupported(plan, version)))
       const sandbox = this.#components.runtimes?.defaultSandbox
       if (sandbox !== undefined && plans.some(runsPrograms)) {
         const reason = `builds do not use this node's default runtime, "${sandbox}"`
@@ -130,11 +144,11 @@ export class NodeBuilder implements Builder {
       }
       if (this.#isStorageBusy)
         request.onOutput('Waiting for another build on this node to finish\n')
-      return await this.#storageLock.run(signal, () =>
-        this.#run({ request, context, dockerfile: parsed, workDirectory, plans }),
-      )
+      const job = { request, context, dockerfile: parsed, workDirectory, plans }
+      const run = (): Promise<BuiltImage> => this.#storageLock.run(signal, () => this.#run(job))
+      return await diskSpace.retryIfFull(run, signal)
     } finally {
-      await rm(workDirectory, { recursive: true, force: true })
+      await cleanUp(this.#components, workDirectory)
     }
   }
 
@@ -174,9 +188,9 @@ export class NodeBuilder implements Builder {
   }
 
   /** Runs `cleanUp`, and falls back to clearing the cache, which works even without Buildah. */
-  async #tidy(cleanUp: () => Promise<void>): Promise<void> {
+  async #tidy(work: () => Promise<void>): Promise<void> {
     try {
-      await cleanUp()
+      await work()
     } catch (error) {
       this.#components.log.warn({ err: error }, 'cleanup failed; clearing the build cache')
       await this.#cache.clear()

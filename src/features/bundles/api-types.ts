@@ -141,6 +141,8 @@ interface PackQuery {
   readonly frameBytes: string
   /** Describes the bundle that the pack builds on, for error messages. */
   readonly base?: string
+  /** `channel` marks the images as replaceable, so that they expire once nothing needs them. */
+  readonly source?: string
 }
 
 declare module '../../http/skein-routes.ts' {

@@ -4,8 +4,7 @@ import type { LoadedStack } from '../../compose/load.ts'
 import type { DeployContext } from '../../stack/deploy-context.ts'
 import { Deployment, type Submission } from '../../stack/deployment.ts'
 import { awaitTurn } from '../../stack/recorded-deployment.ts'
-import type { ProgressOptions } from './file/content.ts'
-import { importImages } from './file/import-images.ts'
+import { importImages, type ImportOptions } from './file/import-images.ts'
 import { bundleName } from './manifest.ts'
 import type { BundlePlan } from './plan.ts'
 import { withFileNames } from './template/bundle-paths.ts'
@@ -23,7 +22,7 @@ export function needsDeployment(plan: BundlePlan): boolean {
 export async function importBundle(
   { client }: DeployContext,
   { bundle: { file, manifest }, images }: BundlePlan,
-  options: ProgressOptions,
+  options: Omit<ImportOptions, 'base'>,
 ): Promise<readonly string[]> {
   if (images.length === 0) return []
   const { content, base } = manifest
@@ -40,10 +39,14 @@ export async function importBundle(
 export async function deployBundle(
   context: DeployContext,
   plan: BundlePlan,
-  id?: string,
+  {
+    id,
+    afterWait,
+  }: { readonly id?: string | undefined; readonly afterWait?: () => Promise<unknown> } = {},
 ): Promise<Submission> {
   // The deployment that is running needs its own bundle on record, and may change the stack.
   const hasWaited = await awaitTurn(context, plan.options.name)
+  if (hasWaited) await afterWait?.()
   const Incomplete = hasWaited || needsDeployment(plan)
   await context.client.request('POST /skein/bundles', { body: { ...plan.offer, Incomplete } })
   if (!Incomplete) {

@@ -43,7 +43,8 @@ export const bundles: Feature<PackComponents & ChannelComponents> = {
         isNeeded: () => store.list('channels').length > 0 || existsSync(directory),
         async load() {
           const { Followers } = await import('./channel/followers.ts')
-          return new Followers({ ...base, member, directory, listening: listening.promise })
+          const shared = { ...base, member, directory, diskSpace: engine.diskSpace }
+          return new Followers({ ...shared, listening: listening.promise })
         },
       })
       running.use(loop)

@@ -46,5 +46,6 @@ function importOptions({ query, signal }: ApiRequest): ImportOptions {
   if (!/^\d{1,15}$/.test(size)) {
     throw new SwarmError('INVALID_ARGUMENT', `frameBytes: "${size}" is not a number of bytes`)
   }
-  return { base: query.get('base') || undefined, frameBytes: Number(size), signal }
+  const source = query.get('source') === 'channel' ? 'channel' : undefined
+  return { base: query.get('base') || undefined, source, frameBytes: Number(size), signal }
 }

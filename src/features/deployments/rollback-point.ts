@@ -43,7 +43,8 @@ export async function savePoint(
     fileReferences(TaskTemplate.ContainerSpec),
   )
   const fileIds = [...new Set(files.map((file) => file.id))]
-  const object = { id, deploymentId: id, fileIds, ...sealed }
+  const images = saved.specs.map(({ TaskTemplate }) => TaskTemplate.ContainerSpec.Image)
+  const object = { id, deploymentId: id, fileIds, images, ...sealed }
   return () => [{ type: 'create', table: 'deploymentData', object }]
 }
 

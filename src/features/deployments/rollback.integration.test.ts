@@ -1,15 +1,19 @@
 /** Tests `skein stack rollback`. */
 import test from 'ava'
 import { AFTER_MIGRATION, QUICK, setUp, shop, withVersionOne } from './testing/world.ts'
+import { requiredImages } from '../../node/images/required-images.ts'
 
 test('a rollback restores services and files, and runs no completed job', async (t) => {
   const old = { image: 'old:1', deploy: QUICK }
-  const { deploy, skein, image, finish, runs, files, service } = await withVersionOne(t, { old })
+  const { deploy, swarm, skein, image, finish, runs, files, service } = await withVersionOne(t, {
+    old,
+  })
   finish(2)
   await deploy(shop(2, { added: old }), 'deploy --prune').end()
   // A deployment that changes nothing is not the one to undo.
   await deploy(shop(2, { added: old })).end()
   await skein('service update -d --label-add skein.rebalance=on s_app')
+  t.true(requiredImages(swarm.store, []).has('app:1'), 'only the rollback point refers to it')
   t.regex(await skein('stack rollback s'), /Rolling back deployment 2[^]*does not undo migrations/)
   t.deepEqual(['migrate', 'app', 'old', 'added'].map(image), [
     'migrate:1',

@@ -4,7 +4,7 @@
  * address might be assigned, which keeps the node from advertising it.
  */
 import { constants, existsSync } from 'node:fs'
-import { mkdir, rm, writeFile } from 'node:fs/promises'
+import { mkdir, writeFile } from 'node:fs/promises'
 import { constants as system, uptime } from 'node:os'
 import { dirname, join } from 'node:path'
 import { delay, type Clock } from '../../base/clock.ts'
@@ -20,6 +20,7 @@ import type { ProcessIdentity } from '../../host/process-identity.ts'
 import { runTool } from '../../host/run-command.ts'
 import { PREFERENCES, configuration, hostPrefix, type Preference } from './configuration.ts'
 import { startSupervisor } from './supervisor.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 /** keepalived yields this long after the last renewal. It must cover an upgrade on a slow board. */
 const LEASE_SECONDS = 30
@@ -95,7 +96,7 @@ export class Keepalived {
           await runTool(['ip', 'address', 'del', prefix, 'dev', device])
       }
     }
-    await rm(this.#directory, { recursive: true, force: true })
+    await removeTree(this.#directory)
   }
 
   /** Lists the devices that have the address. Node's own list omits those without a carrier. */

@@ -14,6 +14,8 @@ import type { LayerTarget } from '../../image/chunks/transfer/layer-exchange.ts'
 import { digestFromHex, digestHex, isDigest, type Digest } from '../../image/oci/digest.ts'
 import { DiskReserve } from '../../image/storage/disk-reserve.ts'
 import type { LayerSource } from '../../image/unpack/layer-unpacker.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
+import type { DiskSpace } from '../../host/reclaimer.ts'
 
 export class ExecutableFiles implements LayerTarget {
   readonly reserve: DiskReserve
@@ -24,18 +26,22 @@ export class ExecutableFiles implements LayerTarget {
   readonly #stored = new Map<Digest, PlainFile>()
   readonly #writes = new SerialQueue()
 
-  private constructor(directory: string, running: PlainFile | undefined) {
+  private constructor(directory: string, running: PlainFile | undefined, diskSpace?: DiskSpace) {
     this.#directory = directory
     this.#runningFile = running
     this.running = running?.digest
-    this.reserve = new DiskReserve(directory)
+    this.reserve = new DiskReserve(directory, diskSpace)
   }
 
   /** Indexes every file, and deletes those that are damaged or unfinished. */
-  static async open(directory: string, runningPath: string | undefined): Promise<ExecutableFiles> {
+  static async open(
+    directory: string,
+    runningPath: string | undefined,
+    diskSpace?: DiskSpace,
+  ): Promise<ExecutableFiles> {
     await mkdir(directory, { recursive: true, mode: 0o700 })
     const running = runningPath === undefined ? undefined : await PlainFile.open(runningPath)
-    const files = new ExecutableFiles(directory, running)
+    const files = new ExecutableFiles(directory, running, diskSpace)
     for (const name of await readdir(directory)) {
       const path = join(directory, name)
       const digest = `sha256:${name}`
@@ -43,7 +49,7 @@ export class ExecutableFiles implements LayerTarget {
       const isUnknown = isDigest(digest) && digest !== running?.digest
       const file = isUnknown ? await PlainFile.open(path) : running
       if (file?.digest === digest) files.#stored.set(file.digest, file)
-      else await rm(path, { recursive: true, force: true })
+      else await removeTree(path)
     }
     return files
   }

@@ -90,12 +90,13 @@ function lazyParts(
   { base, options, engine, started }: FeatureNode,
   signal: AbortSignal,
 ): ReleaseParts {
+  const { diskSpace } = engine
   const directory = join(options.dataDirectory, 'executables')
   const store = lazyChannel(engine.imagePeers, 'release', async (peers) => {
     const { ReleaseStore } = await import('./release-store.ts')
     // Unlike its path, this is still the running file after the executable has been replaced.
     const runningPath = isSea() ? '/proc/self/exe' : undefined
-    return await ReleaseStore.open({ ...base, peers }, { directory, runningPath })
+    return await ReleaseStore.open({ ...base, peers }, { directory, runningPath, diskSpace })
   })
   started.defer(async () => await (await store.peek())?.[Symbol.asyncDispose]())
   return {

@@ -15,6 +15,7 @@ import type { SearchComponents } from '../../image/peers/holder-search.ts'
 import { ExecutableFiles } from './executable-files.ts'
 import type { FetchStatus } from './methods.ts'
 import { Uploads } from './uploads.ts'
+import type { DiskSpace } from '../../host/reclaimer.ts'
 
 export const UNUSED_MS = 60 * 60_000
 const BACKOFF = { minMs: 500, maxMs: 60_000 }
@@ -23,6 +24,7 @@ export interface StoreOptions {
   readonly directory: string
   /** Undefined unless the daemon is a one-file executable. */
   readonly runningPath: string | undefined
+  readonly diskSpace?: DiskSpace
 }
 
 interface Download {
@@ -71,8 +73,8 @@ export class ReleaseStore {
 
   /** `components.peers` is the release channel of the chunk exchange. */
   static async open(components: SearchComponents, options: StoreOptions): Promise<ReleaseStore> {
-    const { directory, runningPath } = options
-    const files = await ExecutableFiles.open(join(directory, 'files'), runningPath)
+    const { directory, runningPath, diskSpace } = options
+    const files = await ExecutableFiles.open(join(directory, 'files'), runningPath, diskSpace)
     return new ReleaseStore(components, files, directory)
   }
 

@@ -2,7 +2,7 @@
  * Receives executables through the API. The client first sends the index, and then only the chunks
  * that this node lacks. Chunks that have arrived survive an interruption.
  */
-import { readFile, rm } from 'node:fs/promises'
+import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { SwarmError, isSwarmError, hasErrno } from '../../base/errors.ts'
 import { SerialQueues } from '../../base/serial-queue.ts'
@@ -14,6 +14,7 @@ import { PartialLayer } from '../../image/chunks/transfer/partial-layer.ts'
 import { verifyRun } from '../../image/chunks/transfer/verified-run.ts'
 import { digestFromHex, digestHex, type Digest } from '../../image/oci/digest.ts'
 import type { ExecutableFiles } from './executable-files.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 interface Components {
   readonly files: ExecutableFiles
@@ -99,7 +100,7 @@ export class Uploads {
   async collect(isNeeded: (digest: Digest) => boolean): Promise<void> {
     for (const name of await listDirectory(this.#directory)) {
       if (isNeeded(digestFromHex(name))) continue
-      await rm(join(this.#directory, name), { recursive: true, force: true })
+      await removeTree(join(this.#directory, name))
     }
   }
 

@@ -27,6 +27,20 @@ export function nextUnhandled(spans: readonly TimeSpan[], next: NextTime, afterM
   return timeMs
 }
 
+/**
+ * Forgets that the times after `nowMs` in `span` were handled. Its end stays as an empty span, so a
+ * leader with the later clock neither repeats its last run nor makes up for the forgotten ones.
+ */
+export function reopenSpan(
+  spans: readonly TimeSpan[],
+  span: TimeSpan,
+  nowMs: number,
+): readonly TimeSpan[] {
+  const end = { fromMs: span.toMs + 1, toMs: span.toMs + 1 }
+  const others = spans.map((other) => (other === span ? end : other))
+  return withSpan(others, { fromMs: Math.min(span.fromMs, nowMs), toMs: nowMs })
+}
+
 /** Adds a span that ends at or shortly before the present. */
 export function withSpan(spans: readonly TimeSpan[], added: TimeSpan): readonly TimeSpan[] {
   const touching = spans.filter(({ fromMs, toMs }) => fromMs <= added.toMs && added.fromMs <= toMs)

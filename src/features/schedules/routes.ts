@@ -1,4 +1,5 @@
 /** The route that runs a job. */
+import { flooredTimeMs } from '../../base/clock.ts'
 import { runJob } from '../../control/commands/job-commands.ts'
 import { isJob, iterationOf } from '../../control/model/service-mode.ts'
 import { requireWriter } from '../../api/access/manager.ts'
@@ -15,7 +16,7 @@ export function jobRoutes(components: ApiComponents): readonly Route[] {
     const { id, spec } = findService(store, parameter(request, 'id'))
     const admission = isJob(spec) ? await serviceAdmission(components, request) : undefined
     const { warnings: Warnings = [] } = (await admission?.admitStored(spec)) ?? {}
-    const options = { nowMs: components.clock.wallMs(), replace: flag(request, 'replace') }
+    const options = { nowMs: flooredTimeMs(components.clock), replace: flag(request, 'replace') }
     let iteration = 0
     await change(() => {
       const service = findService(store, id)

@@ -36,6 +36,8 @@ class World {
   id = ''
   /** A node's response about a task that the store shows as running. */
   isRunning = (): Promise<boolean> => Promise.resolve(true)
+  /** How far the leader's time floor is ahead of its wall clock. */
+  floorAheadMs = -Infinity
   #offsetMs = 0
   #loop: AsyncDisposable | undefined
 
@@ -111,6 +113,7 @@ class World {
       monotonicMs: () => manual.monotonicMs(),
       after: manual.after.bind(manual),
       wallMs: () => this.wallMs + skewMs,
+      floorMs: () => this.wallMs + this.floorAheadMs,
     }
     return testLoops({ store, clock }).add(
       scheduleLoop({
@@ -347,6 +350,59 @@ test('a clock that goes back does not repeat a run', async (t) => {
   world.setClock(START)
   await world.pass(3)
   t.deepEqual(world.started, ['2026-06-01T00:01', '2026-06-01T00:02', '2026-06-01T00:03'])
+})
+
+test('a leader whose clock is behind its floor follows the floor', async (t) => {
+  const world = await World.create(t, NIGHTLY)
+  for (const [day, bootTime] of ['1970-01-01', START, '1970-01-01'].entries()) {
+    world.floorAheadMs = Date.parse(`2026-06-0${day + 1}T02:59:30Z`) - Date.parse(bootTime)
+    await world.elect(bootTime)
+    await world.pass(1)
+  }
+  t.deepEqual(world.started, ['2026-06-01T03:00', '2026-06-02T03:00', '2026-06-03T03:00'])
+  t.deepEqual(world.problems, [])
+})
+
+test('a job keeps its rhythm under a leader that is days behind the last one', async (t) => {
+  const world = await World.create(t, NIGHTLY)
+  for (const day of [1, 2, 3, 4, 5]) await world.elect(`2026-06-0${day}T03:00Z`)
+  world.started.length = 0
+  // However often the leadership changes hands, neither leader starts a run before its next night.
+  for (let round = 0; round < 5; round++) {
+    await world.elect('2026-06-01T12:00Z')
+    await world.elect('2026-06-05T12:00Z')
+  }
+  t.deepEqual([world.started, world.problems], [[], []])
+  for (const day of [2, 3, 4, 5, 6]) await world.elect(`2026-06-0${day}T03:00Z`)
+  t.is(world.started.map((time) => time.slice(9, 10)).join(''), '23456')
+})
+
+test('leaders that alternate each start a frequent job at most once per period', async (t) => {
+  const world = await World.create(t, EVERY_MINUTE)
+  await world.pass(10)
+  world.started.length = 0
+  const startMs = world.wallMs
+  for (let turn = 0; turn < 60; turn++)
+    await world.elect(startMs + turn * 10_000 - (turn % 2) * 8 * MINUTE_MS)
+  t.true(world.started.length >= 10 && world.started.length <= 20, world.started.join())
+})
+
+test('a job waits, and is reported, if its leader is up to a period behind', async (t) => {
+  const world = await World.create(t, NIGHTLY)
+  await world.elect('2026-06-01T03:00Z')
+  await world.elect('2026-06-01T01:00Z')
+  t.regex(world.problems.join(), /^schedule-blocked: the next run is more than a period away/)
+  await world.elect('2026-06-01T03:00Z')
+  t.deepEqual([world.started, world.problems], [['2026-06-01T03:00'], []])
+})
+
+test('a job keeps running if the clock shows the same future date at each boot', async (t) => {
+  const world = await World.create(t, NIGHTLY)
+  for (let boot = 0; boot < 3; boot++) {
+    await world.elect('2090-01-01T00:00Z')
+    for (const day of [1, 2, 3]) await world.elect(`2090-01-0${day}T03:00Z`)
+  }
+  t.is(world.started.length, 9)
 })
 
 test('the schedule resumes after a leader in 1970 or 2090 is corrected', async (t) => {

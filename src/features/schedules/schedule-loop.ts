@@ -4,6 +4,7 @@
  * in memory, so a new leader starts counting again.
  */
 import { isDeepStrictEqual } from 'node:util'
+import { flooredTimeMs } from '../../base/clock.ts'
 import { updateAction } from '../../control/model/entry-size.ts'
 import type { LoopBody, LoopContext } from '../../store/loops/loop.ts'
 import { SCHEDULE_OFF, jobSchedule } from '../../store/specs/job-schedule.ts'
@@ -87,7 +88,7 @@ export class ScheduleLoop implements LoopBody {
       this.#watched.delete(id)
       return
     }
-    const [nowMs, wallMs] = [clock.monotonicMs(), clock.wallMs()]
+    const [nowMs, wallMs] = [clock.monotonicMs(), flooredTimeMs(clock)]
     const { schedule, next } = parsedSchedule(watched, service)
     const runningMs = runningTimeMs(watched, status, nowMs)
     const input = { store, service, schedule, next, wallMs, runningMs }

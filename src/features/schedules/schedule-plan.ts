@@ -3,7 +3,7 @@
  * transaction, so a run and the record that its scheduled time is handled exist together or not at
  * all.
  */
-import { wallTimeText } from '../../base/clock.ts'
+import { EARLIEST_TIME_MS, wallTimeText } from '../../base/clock.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { pluralise } from '../../base/wording.ts'
 import { startedRun, type JobState } from '../../control/commands/job-commands.ts'
@@ -28,10 +28,7 @@ import type { Service } from '../../store/tables/services.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Readiness } from './dependencies.ts'
-import { nextUnhandled, spanBefore, withSpan } from './handled-times.ts'
-
-/** An earlier time predates this release, so it comes from a clock that has not been set. */
-const PLAUSIBLE_FROM_MS = Date.UTC(2025, 0, 1)
+import { nextUnhandled, reopenSpan, spanBefore, withSpan } from './handled-times.ts'
 
 /** A longer gap is more likely a wrong clock than an outage, so no run makes up for it. */
 const OUTAGE_MS_MAX = 366 * 24 * 3_600_000
@@ -54,6 +51,7 @@ export interface ScheduleInput {
   readonly schedule: JobSchedule
   /** Undefined if the schedule is off, and the reason if it is invalid. */
   readonly next: NextTime | string | undefined
+  /** The leader's wall time, or its floor. */
   readonly wallMs: number
   /** How long this leader has seen the current run in progress, on its monotonic clock. */
   readonly runningMs: number
@@ -120,13 +118,27 @@ function followSchedule(input: ScheduleInput, stored: ScheduleStatus): ScheduleS
   const { nextMs: _nextMs, obstacle: _obstacle, ...rest } = stored
   if (next === undefined) return rest
   if (typeof next === 'string') return { ...rest, obstacle: `the schedule is invalid: ${next}` }
-  if (wallMs < PLAUSIBLE_FROM_MS) {
+  if (wallMs < EARLIEST_TIME_MS) {
     const year = wallTimeText(wallMs).slice(0, 4)
     return { ...rest, obstacle: `the leader's clock is not set: it shows the year ${year}` }
   }
-  const status = handleDueTime(input, rest, next)
+  const status = handleSetBack(wallMs, handleDueTime(input, rest, next), next)
   const nextMs = nextUnhandled(status.handled, next, wallMs)
   return { ...status, ...withoutUndefined({ nextMs: nextMs < Infinity ? nextMs : undefined }) }
+}
+
+/**
+ * Deals with a clock by which the next scheduled time has been handled already. If it is behind by
+ * up to one period, the job waits, because that run was recent. Otherwise it follows this clock.
+ */
+function handleSetBack(wallMs: number, status: ScheduleStatus, next: NextTime): ScheduleStatus {
+  const upcomingMs = next(wallMs)
+  const span = status.handled.find(({ fromMs, toMs }) => fromMs <= upcomingMs && upcomingMs <= toMs)
+  if (span === undefined || span.toMs - wallMs <= CLOCK_SKEW_MS) return status
+  if (next(upcomingMs) <= span.toMs)
+    return { ...status, handled: reopenSpan(status.handled, span, wallMs) }
+  const cause = "the leader's clock is behind the last run"
+  return { ...status, obstacle: `the next run is more than a period away, because ${cause}` }
 }
 
 /** Handles the latest time that is due. One run makes up for any number of earlier ones. */

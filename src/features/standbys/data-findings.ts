@@ -1,9 +1,17 @@
 /** The problems that tell users about writes which a takeover has left behind, or is about to. */
 import { shellWord } from '../../base/wording.ts'
+import { STANDBY_DATA_REMOVED } from '../../api/problems/problem.ts'
 import type { StandbyJson } from '../../api/standbys/standby-json.ts'
 import { reportOf } from '../../control/volumes/claims.ts'
-import { ageText, timeText } from '../../control/volumes/move-text.ts'
+import {
+  KEPT_SHOWN_MAX,
+  olderKeptText,
+  ageText,
+  hostnameOf,
+  timeText,
+} from '../../control/volumes/move-text.ts'
 import { formatVolumes } from '../../control/model/task-volumes.ts'
+import { REMOVE_KEPT_LABEL } from '../../store/specs/standby.ts'
 import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
 import { OLD_COPY_WAIT_MS } from '../../store/takeover-rule.ts'
 import { bestSide, isPrimaryConfirmed, type LivePair } from './live-pair.ts'
@@ -19,6 +27,7 @@ export function dataFindings(context: SlotContext, json: StandbyJson, live: Live
     ...(rollback === undefined ? [] : rollbackFindings(context, json, live, rollback)),
     ...oldCopyFindings(json, live, rollback),
     ...keptFindings(context, json, live),
+    ...removalFindings(context, live),
   ]
 }
 
@@ -56,7 +65,10 @@ function rollbackFindings(
     (name) => existing.includes(name) && !isAccepted(context, NodeID, name),
   )
   if (kept[0] === undefined) return []
-  const remark = rollback.isUnused === true ? ', and no client is known to have used that data' : ''
+  const remark =
+    rollback.isUnused === true
+      ? '; no client is known to have used that data, but a power cut can hide the last requests'
+      : ''
   return [
     {
       Kind: 'standby-rollback',
@@ -72,7 +84,7 @@ function rollbackFindings(
 }
 
 function oldCopyFindings(json: StandbyJson, live: LivePair, rollback?: Rollback): Finding[] {
-  const { Name, Node, Primary, DataAgeSeconds = 0 } = json
+  const { Name, Node, Primary, DataAgeSeconds: seconds } = json
   const Kind = 'standby-copy-old'
   if (rollback?.isCopyOld === true && rollback.keptAs === undefined) {
     const from = rollback.fromMs === undefined ? '' : ` from ${timeText(rollback.fromMs)}`
@@ -84,12 +96,13 @@ function oldCopyFindings(json: StandbyJson, live: LivePair, rollback?: Rollback)
   const { side } = live.standby
   const isLost = live.primary.isSilent ? !isPrimaryConfirmed(live) : json.PrimaryState === 'stopped'
   if (!isLost || side?.isCopyOld !== true || json.State === 'not ready') return []
+  const age = seconds === undefined ? 'of unknown age' : `${ageText(seconds * 1000)} old`
   return [
     {
       Kind,
       Reason:
-        `${Name} may not be running, and the copy on ${Node} is ${ageText(DataAgeSeconds * 1000)} ` +
-        `old, so it waits ${ageText(OLD_COPY_WAIT_MS)} longer for ${Primary} before it starts`,
+        `${Name} may not be running, and the copy on ${Node} is ${age}, ` +
+        `so it waits ${ageText(OLD_COPY_WAIT_MS)} longer for ${Primary} before it starts`,
       Advice:
         `bring ${Primary} back, or run on ${Node}: skein task take-over ${shellWord(Name)} to ` +
         `start now, or skein task hold ${shellWord(Name)} to keep waiting`,
@@ -104,13 +117,26 @@ function keptFindings(context: SlotContext, json: StandbyJson, live: LivePair): 
     return isRecorded(context, name) ? !context.isManager : !isAccepted(context, json.NodeID, name)
   })
   if (kept.length === 0) return []
+  const shown = kept.slice(-KEPT_SHOWN_MAX)
+  const where = formatVolumes(shown) + olderKeptText(kept)
   return [
     {
       Kind: 'standby-data-kept',
-      Reason: `${json.Node} has kept writes that the running task lacks in ${formatVolumes(kept)}`,
-      Advice: `recover what you need, then run on ${json.Node}: ${removal(kept)}`,
+      Reason: `${json.Node} has kept writes that the running task lacks in ${where}`,
+      Advice: `recover what you need, then run on ${json.Node}: ${removal(shown)}`,
     },
   ]
+}
+
+function removalFindings({ store }: SlotContext, { primary, standby }: LivePair): Finding[] {
+  const Reason = [standby, primary]
+    .filter(({ side }) => side?.removal !== undefined)
+    .map(({ nodeId, side }) => `${hostnameOf(store, nodeId)} has removed ${side?.removal}`)
+    .join('; ')
+  const Advice =
+    'to find saved data: skein volume snapshots; to keep all such volumes, use larger disks and ' +
+    `set the label ${REMOVE_KEPT_LABEL}=off`
+  return Reason === '' ? [] : [{ Kind: STANDBY_DATA_REMOVED, Reason, Advice }]
 }
 
 function isRecorded({ store, service, slot }: SlotContext, name: string): boolean {

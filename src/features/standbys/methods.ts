@@ -51,6 +51,7 @@ export const SIDES_METHOD = meshMethod({
         copyAgeMs: absentOr(age),
         copyError: absentOr(text),
         keptAs,
+        removal: absentOr(text),
         isCopyOld: absentOr(z.boolean()),
         isPartnerServing: absentOr(z.boolean()),
         rollback: absentOr(rollback),

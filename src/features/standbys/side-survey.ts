@@ -3,7 +3,6 @@ import type { LocalControls } from '../../agent/standby/interfaces.ts'
 import { redactError } from '../../api/access/reader-view.ts'
 import type { ClockAndLog } from '../../base/components.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import { byName } from '../../base/wording.ts'
 import type { Mesh } from '../../mesh/interfaces.ts'
 import { isMetered } from '../../store/specs/node-labels.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -60,12 +59,14 @@ export class SideSurvey {
         pid: task.status.container?.pid,
       },
       obstacle: obstacle && shorten(obstacle),
+      // The age is unknown if the clock has gone back.
       copyAgeMs:
-        copy.takenMs === undefined
+        copy.takenMs === undefined || copy.takenMs > clock.wallMs()
           ? undefined
-          : Math.min(AGE_MS_MAX, Math.max(0, clock.wallMs() - copy.takenMs)),
+          : Math.min(AGE_MS_MAX, clock.wallMs() - copy.takenMs),
       copyError: copy.error && shorten(copy.error),
-      keptAs: (copy.keptAs ?? []).toSorted(byKeptTime).slice(-KEPT_MAX),
+      keptAs: (copy.keptAs ?? []).slice(-KEPT_MAX),
+      removal: copy.removal && shorten(copy.removal),
       isCopyOld: copy.isOld,
       isPartnerServing: state.isPartnerServing,
       rollback: state.rollback && {
@@ -136,9 +137,4 @@ export class SideSurvey {
 
 function shorten(text: string): string {
   return redactError(text).slice(0, TEXT_MAX).toWellFormed()
-}
-
-/** A kept volume's name ends with the time at which it was set aside. */
-function byKeptTime(a: string, b: string): number {
-  return byName(a.slice(a.lastIndexOf('-kept-')), b.slice(b.lastIndexOf('-kept-')))
 }

@@ -149,6 +149,15 @@ test('kept data is reported on the node of the standby, although both nodes list
   )
 })
 
+test('only the newest kept volumes are named, and a removal is a problem', async (t) => {
+  const { status, watch } = site()
+  const b = { ...WAITING, keptAs: ['k1', 'k2', 'k3', 'k4'], removal: 'volume k0' }
+  await status({ a: PRIMARY, b })
+  const [kept, removed] = watch.report().problems
+  t.regex(`${kept?.Reason} ${kept?.Advice}`, /volumes k3, k4, and in others .* rm k3 k4$/)
+  t.like(removed, { Kind: 'standby-data-removed', Reason: 'host-b has removed volume k0' })
+})
+
 test('a worker at another site gets no answer', (t) => {
   t.deepEqual(site().watch.answer('a'), [])
   t.throws(() => site().watch.answer('far'), { code: 'PERMISSION_DENIED' })
@@ -253,4 +262,14 @@ test('an old copy is a problem once the primary is lost, and after the takeover'
   t.deepEqual((await status({ b })).slice(1), ['standby-copy-old'])
   const rollback = { untilMs: 0, isCopyOld: true }
   t.true((await status({ b: { ...PRIMARY, turn: 1, rollback } })).includes('standby-copy-old'))
+})
+
+test('a copy from before the clock went back has an unknown age', async (t) => {
+  const { status, watch } = site()
+  const lines = await status({ b: { ...WAITING, isCopyOld: true, copyAgeMs: undefined } })
+  t.regex(at(lines, 0), /standby on host-b: ready$/)
+  t.regex(
+    at(watch.report().problems, 0).Reason,
+    /the copy on host-b is of unknown age, so it waits/,
+  )
 })

@@ -43,7 +43,7 @@ export class CrashWatch {
     if (action === 'health_status: unhealthy' && !notes.includes('stopping')) note('unhealthy')
     if (action === 'oom') {
       note('out-of-memory')
-      this.#record(event, 'oom-kill', 'ran out of memory, and the kernel killed a process')
+      this.#record(event, 'oom-kill', 'ran out of memory, and a process was killed')
     }
     if (action !== 'die') return
     this.#notes.delete(id)

@@ -17,6 +17,8 @@ export const RESTART_TEXTS: Readonly<Record<UncleanRestart, string>> = {
   'daemon-crashed': 'the daemon started after it had crashed or been killed',
 }
 
+const HUNG_TEXT = 'systemd restarted the daemon because it had hung'
+
 /** The state of a restart's problem and alert. It differs from that of an earlier boot. */
 export function restartState(boot: string): string {
   return `restarted, boot ${boot}`
@@ -26,6 +28,8 @@ interface Components extends ClockAndLog {
   readonly journal: Journal
   readonly marker: Pick<RunMarker, 'read' | 'write'>
   readonly boot: string
+  /** Whether systemd's watchdog has killed the previous daemon. */
+  readonly hasHung?: boolean
 }
 
 export class Lifecycle {
@@ -114,7 +118,8 @@ export class Lifecycle {
       .filter((entry) => entry.kind === kind && entry.boot === boot)
       .reduce((sum, { count = 1 }) => sum + count, 0)
     const count = Math.max(1, crashCount - recordedCount)
-    return { kind, severity: 'warning', message: RESTART_TEXTS[kind], count }
+    const message = this.#components.hasHung === true ? HUNG_TEXT : RESTART_TEXTS[kind]
+    return { kind, severity: 'warning', message, count }
   }
 
   async #save(change: Partial<Run>): Promise<void> {

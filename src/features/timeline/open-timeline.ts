@@ -5,6 +5,7 @@ import type { SwarmMember } from '../../cluster/member.ts'
 import type { FeatureNode, OpenFeature } from '../../daemon/feature.ts'
 import { bootId } from '../../host/process-identity.ts'
 import type { TimelineComponents } from './collect.ts'
+import { takeHungMarker } from '../../setup/system/notify-systemd.ts'
 import { CrashWatch } from './crashes.ts'
 import { EntryFiles } from './entry-files.ts'
 import { Journal } from './journal.ts'
@@ -26,6 +27,7 @@ export async function openTimeline(node: FeatureNode): Promise<OpenFeature<Timel
     journal,
     boot,
     marker: new RunMarker(directory),
+    hasHung: await takeHungMarker(base.log, options.dataDirectory),
   })
   // A swarm that the node joins later has no use for an alert about an earlier restart.
   hooks.onLeave(() => lifecycle.onReported())

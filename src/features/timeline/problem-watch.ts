@@ -31,6 +31,7 @@ const SURVEYED_KINDS = new Set([
   'standby-unready',
   'standby-copy-failing',
   'standby-data-kept',
+  'standby-data-removed',
 ])
 
 interface Components extends LoopContext {

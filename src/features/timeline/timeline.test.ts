@@ -123,6 +123,19 @@ test('a stop is clean as soon as it is requested, and only then', async (t) => {
   await started.disposeAsync()
 })
 
+test('a restart by systemd’s watchdog is told apart from a crash', async (t) => {
+  const { directory } = await setUp(t)
+  const hung = await openFeature(directory)
+  await hung.feature.onListening()
+  await hung.started.disposeAsync()
+  await writeFile(join(directory, 'daemon.hung'), '')
+  const { feature, started } = await openFeature(directory)
+  await feature.onListening()
+  await started.disposeAsync()
+  const text = await readFile(join(directory, 'timeline/current.log'), 'utf8')
+  t.regex(text, /systemd restarted the daemon because it had hung/)
+})
+
 test('a node that starts outside a swarm owes no alert about its power cut', async (t) => {
   const { directory } = await setUp(t)
   const run = { isRunning: true, boot: 'a', crashCount: 0, unreported: undefined }

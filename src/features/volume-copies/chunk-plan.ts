@@ -64,6 +64,10 @@ export class ChunkPlan {
     return plan
   }
 
+  get missingBytes(): number {
+    return this.packs.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
+  }
+
   compare(entry: Entry): ComparedFile {
     const old = entry.type === 'file' ? this.#findOldFile(entry.path) : undefined
     if (old === undefined) return { entry, old, changed: entry.segments }

@@ -1,8 +1,8 @@
 /** The destination's session of a copy. */
 import { at } from '../../base/assert.ts'
 import { wallTimeText } from '../../base/clock.ts'
-import { SwarmError } from '../../base/errors.ts'
-import { bytesAboveReserve } from '../../host/disk-space.ts'
+import { SwarmError, isDiskFullError } from '../../base/errors.ts'
+import { FULL_BYTES } from '../../host/disk-space.ts'
 import { syncFileSystems } from '../../host/files/durable-directory.ts'
 import type { Digest } from '../../image/oci/digest.ts'
 import type { Mesh } from '../../mesh/interfaces.ts'
@@ -53,7 +53,10 @@ export class CopyReceiver implements AsyncDisposable {
     if (step.type !== this.#nextStep)
       throw new SwarmError('INVALID_ARGUMENT', `copy: step "${step.type}" is out of order`)
     this.#nextStep = undefined
-    const [result, next] = await this.#run(step, context)
+    const [result, next] = await this.#run(step, context).catch(async (error: unknown) => {
+      if (isDiskFullError(error) && step.type !== 'install') await this.#onFull(context.signal)
+      throw error
+    })
     this.#nextStep = next
     return result
   }
@@ -70,6 +73,23 @@ export class CopyReceiver implements AsyncDisposable {
       return [await this.#fetch(step, context), step.isFinal ? 'build' : 'fetch']
     if (step.type === 'build') return [await this.#build(context), 'install']
     return [await this.#install(step.type === 'install' ? step.snapshots : [], context.signal)]
+  }
+
+  /** The first estimate is a lower bound, so this makes room for the next attempt. */
+  async #onFull(signal: AbortSignal): Promise<void> {
+    let bytes = FULL_BYTES
+    for (const incoming of this.#incoming) {
+      await incoming.removeStaged()
+      bytes += await incoming.ampleBytes(signal)
+    }
+    await this.#components.diskSpace.reclaim(bytes, { signal })
+    await this.#removeKeptFor(bytes, signal)
+  }
+
+  async #removeKeptFor(bytes: number, signal: AbortSignal): Promise<void> {
+    const dataBytes = this.#incoming.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
+    const followsTakeover = this.#incoming.some((incoming) => incoming.followsTakeover)
+    await this.#request.history?.reclaim({ bytes, dataBytes, followsTakeover }, signal)
   }
 
   async #open(signal: AbortSignal): Promise<Message<'receiveResult'>> {
@@ -97,6 +117,7 @@ export class CopyReceiver implements AsyncDisposable {
   async #index(context: StepContext): Promise<null> {
     for (const incoming of this.#incoming) await incoming.index(context)
     if (this.#keepsPartOfBranch()) await this.#keepAllIfTheyFit(context.signal)
+    for (const incoming of this.#incoming) await incoming.probeReflinks()
     return null
   }
 
@@ -111,9 +132,8 @@ export class CopyReceiver implements AsyncDisposable {
    */
   async #keepAllIfTheyFit(signal: AbortSignal): Promise<void> {
     let bytes = 0
-    for (const incoming of this.#incoming) bytes += await incoming.existingBytes(signal)
-    if (bytes * GROWTH_FACTOR > (await bytesAboveReserve(this.#components.volumes.copies.root)))
-      return
+    for (const each of this.#incoming) bytes += (await each.existingBytes(signal)) * GROWTH_FACTOR
+    if (bytes > (await this.#components.diskSpace.reclaim(bytes, { signal }))) return
     for (const incoming of this.#incoming) incoming.keep()
   }
 
@@ -134,8 +154,10 @@ export class CopyReceiver implements AsyncDisposable {
     }
     this.#isFirstFetch = false
     const chunkBytes = packs.reduce((sum, [, { sizeBytes }]) => sum + sizeBytes, 0)
-    const neededBytes = this.#incoming.reduce((sum, incoming) => sum + incoming.neededBytes, 0)
-    await assertSpace(this.#components.volumes.copies.root, neededBytes)
+    let neededBytes = 0
+    for (const incoming of this.#incoming) neededBytes += await incoming.neededBytes(signal)
+    await this.#removeKeptFor(neededBytes, signal)
+    await assertSpace(this.#components.diskSpace, neededBytes, signal)
     progress.totalBytes = chunkBytes
     await this.#fetchPacks(packs, context)
     if (isFinal && packs.length > 0) await this.#assertComplete()

@@ -37,7 +37,7 @@ export const volumeCopies: Feature<CopierComponents> = {
 
 async function openVolumeCopies(node: FeatureNode): Promise<CopierComponents> {
   const { base, started, engine, api, whileMember } = node
-  const { volumes, imagePeers } = engine
+  const { volumes, imagePeers, diskSpace } = engine
   const member = whileMember((current) => current)
   const copies = lazyChannel(imagePeers, 'volume', async (peers) => {
     const module = await import('./node-copies.ts')
@@ -45,6 +45,7 @@ async function openVolumeCopies(node: FeatureNode): Promise<CopierComponents> {
       ...base,
       peers,
       volumes,
+      diskSpace,
       access: { index: 0 },
       pauses: new VolumePauses({ ...api, volumes }, 'copy'),
       mesh: { request: (...request) => member().mesh.request(...request) },
@@ -101,7 +102,7 @@ function serveCopies(
 function servePairs(node: FeatureNode, copies: Lazy<NodeCopies>): CopierComponents['askPrimary'] {
   const {
     base,
-    engine: { volumes },
+    engine: { volumes, diskSpace },
     options,
   } = node
   let opened: PairCopier | undefined
@@ -112,7 +113,7 @@ function servePairs(node: FeatureNode, copies: Lazy<NodeCopies>): CopierComponen
       const components = { ...base, nodeId, store, mesh, loops, volumes, pairs, mountsOf }
       const module = await import('./pairs/pair-copier.ts')
       opened = await module.PairCopier.open(
-        { ...components, loadCopies: () => copies.get() },
+        { ...components, diskSpace, loadCopies: () => copies.get() },
         join(options.dataDirectory, 'swarm', 'pair-copies'),
       )
       return opened

@@ -1,11 +1,12 @@
 /** One volume on the destination of a copy: its existing files, and the data that has arrived. */
-import { lstat, rm } from 'node:fs/promises'
+import { lstat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { assert } from '../../base/assert.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { sizeText } from '../../formats/size-text.ts'
 import { bytesAboveReserve } from '../../host/disk-space.ts'
+import type { DiskSpace } from '../../host/reclaimer.ts'
 import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import type { ExchangeComponents } from '../../image/chunks/transfer/download-peers.ts'
 import type { Digest } from '../../image/oci/digest.ts'
@@ -14,6 +15,7 @@ import type { Volume, VolumeCopy } from '../../store/specs/local-volume.ts'
 import type { VolumeVersion } from '../../store/specs/volume-version.ts'
 import type { KeptVolume } from '../../volumes/copy-state.ts'
 import { saveIdentities, type Identity } from '../../volumes/identity-file.ts'
+import { supportsReflinks } from '../../volumes/shared-extents.ts'
 import { mountsIn } from '../../volumes/volume-mount.ts'
 import type { VolumeStore } from '../../volumes/volume-store.ts'
 import { ChunkPlan } from './chunk-plan.ts'
@@ -26,17 +28,27 @@ import { layerOfBytes } from './memory-layer.ts'
 import type { ReceiveStep, StepContext } from './messages.ts'
 import { ReceivedChunks } from './received-chunks.ts'
 import { emptySourceProblem, replacementProblem, type ReplacedVolume } from './replacement-rule.ts'
-import { removeTree } from '../../volumes/scanning/remove-tree.ts'
 import { removeScan } from '../../volumes/scanning/scan-file.ts'
 import { currentSummary, scanAndSummarise, summaryOf } from './volume-summary.ts'
 import { SourceLink } from './source-link.ts'
-import { buildTree } from './tree-builder.ts'
+import { buildTree, bytesToBuild } from './tree-builder.ts'
 import { treeFingerprint } from '../../volumes/scanning/tree-listing.ts'
 import { VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
 import type { PairVolume, Snapshot } from './methods.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 export interface IncomingComponents extends ExchangeComponents {
   readonly volumes: VolumeStore
+  readonly diskSpace: DiskSpace
+}
+
+export interface SpaceNeed {
+  /** The free space that the rest of the copy needs. */
+  readonly bytes: number
+  /** The size of the volumes. */
+  readonly dataBytes: number
+  /** Whether the copy sets aside data that a takeover has left behind. */
+  readonly followsTakeover: boolean
 }
 
 /** A pair's record of the destination's volumes. */
@@ -47,6 +59,10 @@ export interface CopyHistory {
   readonly keptLabel: string
   /** It also gets these. */
   readonly otherLabels: Volume['labels']
+  /** And these, if a takeover has left it behind. */
+  readonly takeoverLabels: Volume['labels']
+  /** Removes older kept volumes, if that is allowed and necessary. */
+  readonly reclaim: (need: SpaceNeed, signal: AbortSignal) => Promise<void>
 }
 
 interface IncomingOptions extends Pick<ReceiveStep, 'fromNodeId' | 'existing' | 'identifies'> {
@@ -64,6 +80,8 @@ interface ExistingVolume extends ReplacedVolume {
   readonly manifest: Digest | undefined
   /** Whether this is only an empty directory, which has taken the place of a volume. */
   readonly isVacant: boolean
+  /** Whether only something other than a task has written to it. */
+  readonly isEdited: boolean
 }
 
 export class IncomingVolume implements AsyncDisposable {
@@ -87,6 +105,7 @@ export class IncomingVolume implements AsyncDisposable {
   /** Whether the existing volume is set aside, unless it equals the snapshot. */
   #keeps = false
   #isForced = false
+  #canClone = false
   #identity: Identity | undefined
   #installed: VolumeScanner | undefined
 
@@ -116,6 +135,14 @@ export class IncomingVolume implements AsyncDisposable {
     return this.#keeps
   }
 
+  /** Whether the pair's own data will be set aside, as opposed to a user's edits or other data. */
+  get followsTakeover(): boolean {
+    const { version, isEdited = true } = this.#existing ?? {}
+    const versions = [this.#lastSnapshot?.version, this.#options.announced]
+    const isOwn = versions.every((other) => other && other.volumeId === version?.volumeId)
+    return this.#keeps && !this.isUpToDate && isOwn && !isEdited
+  }
+
   /** Sets the existing volume aside even if it has no writes of its own, or equals the snapshot. */
   keep(): void {
     if (this.#keeps || this.#existing?.isVacant !== false) return
@@ -134,13 +161,21 @@ export class IncomingVolume implements AsyncDisposable {
     return this.#new?.manifest.entries.dataBytes ?? 0
   }
 
-  /** The free space that the last manifest needs. A kept volume shares no files with the copy. */
-  get neededBytes(): number {
+  /** The least free space that the last manifest needs. */
+  async neededBytes(signal: AbortSignal): Promise<number> {
     if (this.isUpToDate) return 0
-    const { packs, unreceivedBytes } = required(this.#plan)
+    const { missingBytes, unreceivedBytes } = required(this.#plan)
     // The estimate ignores compression, so it is only for a pair, which would retry forever.
-    if (this.#keeps && this.#options.history !== undefined) return unreceivedBytes
-    return packs.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
+    if (!this.#keeps || this.#options.history === undefined) return missingBytes
+    return Math.min(unreceivedBytes, this.#canClone ? await this.ampleBytes(signal) : Infinity)
+  }
+
+  /** A generous estimate of the free space that another attempt needs. It works at any step. */
+  async ampleBytes(signal: AbortSignal): Promise<number> {
+    const [plan, sharing] = [this.#plan, this.#sharing]
+    if (plan === undefined) return sharing === 'none' ? await this.existingBytes(signal) : 0
+    const { entries } = required(this.#new).manifest
+    return plan.missingBytes + (await bytesToBuild(entries, { plan, sharing }))
   }
 
   /** Checks that the volume may be replaced. @throws ALREADY_EXISTS, FAILED_PRECONDITION */
@@ -149,7 +184,7 @@ export class IncomingVolume implements AsyncDisposable {
     const { volumes } = this.#components
     await volumes.exclusively([name], async () => {
       await volumes.copies.beforeRead(name)
-      await this.#removeStaged()
+      await this.removeStaged()
       this.#existing = await this.#examine(signal)
       this.heldManifest = this.#existing?.manifest
       this.#wasUsed = volumes.copies.watch(name)
@@ -164,6 +199,12 @@ export class IncomingVolume implements AsyncDisposable {
     if (this.#existing === undefined) return
     if (this.heldManifest === undefined) await this.#scanExisting(this.#existing.volume, signal)
     this.#keeps &&= this.#problemWith(this.#options.announced) !== undefined
+  }
+
+  /** Call once it is known whether the volume is kept. */
+  async probeReflinks(): Promise<void> {
+    const directory = this.#components.volumes.copies.path(this.name, 'incoming')
+    this.#canClone = this.#keeps && (await supportsReflinks(directory))
   }
 
   async fetchManifest(digest: Digest, signal: AbortSignal): Promise<void> {
@@ -208,7 +249,7 @@ export class IncomingVolume implements AsyncDisposable {
     if (this.isUpToDate) return
     const plan = required(this.#plan)
     const claimSpace = (bytes: number): Promise<void> => this.#claimSpace(bytes)
-    const options = { ...context, plan, paths: this.#paths, reusesFiles: !this.#keeps, claimSpace }
+    const options = { ...context, plan, paths: this.#paths, sharing: this.#sharing, claimSpace }
     try {
       this.#patches = await buildTree(required(this.#new).manifest.entries, options)
     } catch (error) {
@@ -219,7 +260,7 @@ export class IncomingVolume implements AsyncDisposable {
     // The patches may make files longer.
     const patchBytes = this.#patches.reduce((sum, patch) => sum + patch.patchBytes, 0)
     if (patchBytes > (await bytesAboveReserve(this.#paths.tree))) await this.dropUnneeded()
-    await assertSpace(this.#paths.tree, patchBytes)
+    await assertSpace(this.#components.diskSpace, patchBytes, context.signal)
   }
 
   /**
@@ -280,7 +321,7 @@ export class IncomingVolume implements AsyncDisposable {
       await copies.mark(name, { ...copy, fingerprint: required(this.#existing).fingerprint })
       if (this.#identity === undefined) await saveIdentities(copies.path(name, 'identity'), [])
       else await identities.write(name, this.#identity)
-      await rm(copies.path(name, 'incoming'), { recursive: true, force: true })
+      await removeTree(copies.path(name, 'incoming'))
     }
     await (this.#identifies ? identities.ensure(name) : identities.read(name))
     await this.#installed?.save()
@@ -290,11 +331,20 @@ export class IncomingVolume implements AsyncDisposable {
     await this.#received?.[Symbol.asyncDispose]()
     // An installation that has been committed still needs the staged files.
     await this.#components.volumes.copies.beforeRead(this.name)
-    await this.#removeStaged()
+    await this.removeStaged()
   }
 
   get #identifies(): boolean {
     return this.#options.identifies === true || this.#components.volumes.identities.isEnabled
+  }
+
+  get #sharing(): 'hard links' | 'reflinks' | 'none' {
+    if (!this.#keeps) return 'hard links'
+    return this.#canClone ? 'reflinks' : 'none'
+  }
+
+  get #lastSnapshot(): PairVolume | undefined {
+    return this.#options.history?.snapshots.find(({ name }) => name === this.name)
   }
 
   get #scanFile(): string {
@@ -331,23 +381,27 @@ export class IncomingVolume implements AsyncDisposable {
     const identity = await (this.#identifies ? identities.ensure(name) : identities.read(name))
     const isVacant = identity === undefined && identities.hasFile(name)
     if (!isVacant) await copies.checkMarker(name, fingerprint)
-    const version = (await identities.read(name))?.version
+    const { version, state } = (await identities.read(name)) ?? {}
     const isCopy = !isVacant && (await volumes.find(name))?.copy !== undefined
-    return { volume: found, fingerprint, manifest: summary?.manifest, version, isCopy, isVacant }
+    const facts = { version, isCopy, isVacant, isEdited: state === 'changed' }
+    return { volume: found, fingerprint, manifest: summary?.manifest, ...facts }
   }
 
   #problemWith(source: VolumeVersion | undefined): string | undefined {
     const existing = this.#existing
     if (existing?.isVacant !== false) return undefined
-    const last = this.#options.history?.snapshots.find(({ name }) => name === this.name)
+    const last = this.#lastSnapshot
     const isUnchanged = last?.manifest !== undefined && last.manifest === this.heldManifest
     return replacementProblem(isUnchanged ? { ...last, isCopy: true } : existing, source)
   }
 
-  #planKept(volume: Volume): Promise<KeptVolume> {
-    const { keptLabel: label, otherLabels } = this.#options.history ?? {}
-    const labelled = label && { labels: { ...volume.labels, ...otherLabels, [label]: this.name } }
-    return this.#components.volumes.replacements.planKept({ ...volume, ...labelled })
+  async #planKept(volume: Volume): Promise<KeptVolume> {
+    const { keptLabel: label, otherLabels, takeoverLabels } = this.#options.history ?? {}
+    const isFromTakeover = this.followsTakeover
+    const added = { ...otherLabels, ...(isFromTakeover && takeoverLabels) }
+    const labelled = label && { labels: { ...volume.labels, ...added, [label]: this.name } }
+    const kept = await this.#components.volumes.replacements.planKept({ ...volume, ...labelled })
+    return { ...kept, isFromTakeover }
   }
 
   /** Applies the request's choice for other data. @throws ALREADY_EXISTS */
@@ -365,6 +419,7 @@ export class IncomingVolume implements AsyncDisposable {
     } catch (error) {
       if (!isSwarmError(error, 'STORAGE_FULL')) throw error
       await this.dropUnneeded()
+      await this.#components.diskSpace.reclaim(bytes)
       await this.#reserve.consume(bytes)
     }
   }
@@ -378,15 +433,19 @@ export class IncomingVolume implements AsyncDisposable {
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
 
-  async #removeStaged(): Promise<void> {
+  async removeStaged(): Promise<void> {
     const { tree, patches, discarded } = this.#paths
     for (const path of [tree, patches, discarded]) await removeTree(path)
   }
 }
 
-/** @throws STORAGE_FULL */
-export async function assertSpace(directory: string, bytes: number): Promise<void> {
-  const free = Math.max(0, await bytesAboveReserve(directory))
+/** Deletes replaceable data if necessary. @throws STORAGE_FULL */
+export async function assertSpace(
+  disk: DiskSpace,
+  bytes: number,
+  signal: AbortSignal,
+): Promise<void> {
+  const free = bytes === 0 ? 0 : Math.max(0, await disk.reclaim(bytes, { signal }))
   if (bytes <= free) return
   const detail = `the copy needs ${sizeText(bytes)}, and ${sizeText(free)} is free`
   throw new SwarmError('STORAGE_FULL', `not enough disk space: ${detail}`)

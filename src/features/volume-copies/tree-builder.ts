@@ -1,15 +1,18 @@
 /**
  * Builds a new copy next to the existing volume, without changing the existing one. If that volume
  * is going to be discarded, files that changed little or not at all are hard links to its files,
- * and their changes are stored as patches for the installation.
+ * and their changes are stored as patches for the installation. If it is going to be kept, they are
+ * reflinks where possible, because the task would later write through a hard link.
  */
 import { link, mkdir, open, type FileHandle } from 'node:fs/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError, errorText, hasErrno } from '../../base/errors.ts'
+import { StepSlices } from '../../base/time-slices.ts'
 import { SMALL_FILE_BYTES } from '../../host/files/file-inspection.ts'
 import {
   Directory,
   fromByteString,
+  openFile,
   toByteString,
   type FileLocation,
 } from '../../host/files/rooted-files.ts'
@@ -21,19 +24,21 @@ import { encodeDifferences, type FilePatch } from '../../volumes/scanning/file-p
 import { isSameEntry, type Entry } from '../../volumes/scanning/entry.ts'
 import type { StepContext } from './messages.ts'
 import { SEGMENT_BYTES, byIndex, chunksOf, segmentLength } from '../../volumes/scanning/segments.ts'
+import { maybeClone } from '../../volumes/shared-extents.ts'
 import { FileBatches } from './file-batches.ts'
 import { VolumeReader } from './volume-reader.ts'
 
 /** The space that is assumed for a file's inode and name. */
 const ENTRY_BYTES = 4_096
+const ENTRIES_PER_SLICE = 200
 const SET_ID_BITS = 0o6000
 const OWNER_WRITE = 0o200
 
 interface BuildOptions extends StepContext {
   readonly plan: ChunkPlan
   readonly paths: Readonly<Record<'volume' | 'tree' | 'patches', string>>
-  /** Whether the new copy may take over files of the existing volume. */
-  readonly reusesFiles: boolean
+  /** How the new copy may share files with the existing volume. */
+  readonly sharing: 'hard links' | 'reflinks' | 'none'
   /** Called before bytes are written. @throws STORAGE_FULL */
   readonly claimSpace: (bytes: number) => Promise<void>
 }
@@ -70,6 +75,23 @@ export async function buildTree(
   return builder.patches
 }
 
+/** Estimates the space that the tree and its patches need, on the high side. */
+export async function bytesToBuild(
+  entries: EntryList,
+  { plan, sharing }: Pick<BuildOptions, 'plan' | 'sharing'>,
+): Promise<number> {
+  const slices = new StepSlices(ENTRIES_PER_SLICE)
+  let bytes = 0
+  for (const entry of entries) {
+    const file = plan.compare(entry)
+    const { dataBytes, changedBytes } = measure(file)
+    const isShared = sharing !== 'none' && file.old !== undefined && canReuse(file, file.old)
+    bytes += isShared ? 2 * changedBytes : dataBytes + ENTRY_BYTES
+    await slices.maybeYield(1 + entry.segments.length)
+  }
+  return bytes
+}
+
 interface OpenFiles {
   readonly writer: TreeWriter
   readonly batches: FileBatches
@@ -90,14 +112,15 @@ class TreeBuilder {
   }
 
   async add(entry: Entry): Promise<void> {
-    const { plan, signal, progress, reusesFiles, claimSpace } = this.#options
+    const { plan, signal, progress, sharing, claimSpace } = this.#options
     const { batches } = this.#files
     signal.throwIfAborted()
     await claimSpace(ENTRY_BYTES)
     const doneBytes = progress.doneBytes + entry.sizeBytes
     const file = plan.compare(entry)
-    const old = reusesFiles ? file.old : undefined
-    if (old !== undefined && isSameEntry(entry, old)) await batches.link(entry.path)
+    const old = sharing === 'none' ? undefined : file.old
+    if (sharing === 'hard links' && old !== undefined && isSameEntry(entry, old))
+      await batches.link(entry.path)
     else {
       // A hard link may refer to a file that is still queued.
       if (entry.type === 'hardlink') await batches.flush()
@@ -137,20 +160,39 @@ class TreeBuilder {
     if (entry.type !== 'directory' && entry.type !== 'hardlink') setTime(location, entry)
   }
 
-  /** Returns false if a patch would also change the file under another name, perhaps a backup. */
+  /** Gives the tree the old file's content. Returns false if the two cannot share it. */
+  async #maybeShare({ entry, changed }: ComparedFile, old: Entry): Promise<boolean> {
+    const { paths, sharing } = this.#options
+    const { writer } = this.#files
+    await using root = await Directory.openRoot(paths.volume)
+    await using source = await root.find(entry.path, { followsLast: false })
+    const location = await writer.locate(entry.path)
+    const target = location.directory.at(location.name)
+    if (sharing === 'hard links') {
+      // A patch would also change the file under another name, perhaps a backup.
+      const isPatched = changed.length > 0 || !hasSameStamp(entry, old)
+      if (isPatched && source.stats?.nlink !== 1) return false
+      await link(source.directory.at(source.name), target)
+      return true
+    }
+    await using file = await openFile(source)
+    await writer.create(toTreeEntry(entry), location)
+    const isCloned = file !== undefined && (await maybeClone(`/proc/self/fd/${file.fd}`, target))
+    await writer.end()
+    if (isCloned) setTime(location, entry)
+    return isCloned
+  }
+
   async #maybePatch(file: ComparedFile, old: Entry): Promise<boolean> {
     const { entry, changed } = file
-    const { plan, paths, signal, claimSpace } = this.#options
-    const { writer, reader, patchFile } = this.#files
+    const { plan, sharing, signal, claimSpace } = this.#options
+    const { reader, patchFile } = this.#files
     const { path, sizeBytes, modifiedNs } = entry
-    await using root = await Directory.openRoot(paths.volume)
-    await using source = await root.find(path, { followsLast: false })
-    if ((changed.length > 0 || !hasSameStamp(entry, old)) && source.stats?.nlink !== 1) return false
+    if (!(await this.#maybeShare(file, old))) return false
     if (sizeBytes > old.sizeBytes) await this.#assertSizeAllowed(sizeBytes)
-    const location = await writer.locate(path)
-    await link(source.directory.at(source.name), location.directory.at(location.name))
     let patchBytes = 0
-    for (const segment of changed) {
+    // A volume that is kept was in use, perhaps during a power cut, so all of its data is verified.
+    for (const segment of sharing === 'reflinks' ? entry.segments : changed) {
       signal.throwIfAborted()
       const position = segment.index * SEGMENT_BYTES
       const bytes = await plan.read(file, segment, { reader, buffer: this.#buffer })
@@ -191,12 +233,12 @@ class TreeBuilder {
   }
 }
 
-/** A patch is written twice, so it pays off only if less than half of the file changed. */
-function canReuse({ entry, changed }: ComparedFile, old: Entry): boolean {
-  const { mode, uid, gid, xattrs } = entry
-  if (!isDeepStrictEqual([mode, uid, gid, xattrs], [old.mode, old.uid, old.gid, old.xattrs]))
-    return false
-  const before = byIndex(old.segments)
+function measure({
+  entry,
+  changed,
+  old,
+}: ComparedFile): Record<'dataBytes' | 'changedBytes', number> {
+  const before = byIndex(old?.segments ?? [])
   let [dataBytes, changedBytes] = [0, 0]
   for (const segment of entry.segments) {
     dataBytes += segmentLength(segment.index, entry.sizeBytes)
@@ -206,6 +248,16 @@ function canReuse({ entry, changed }: ComparedFile, old: Entry): boolean {
     for (const { key, offset, sizeBytes } of chunksOf(segment))
       if (oldKeys.get(offset) !== key) changedBytes += sizeBytes
   }
+  return { dataBytes, changedBytes }
+}
+
+/** A patch is written twice, so it pays off only if less than half of the file changed. */
+function canReuse(file: ComparedFile, old: Entry): boolean {
+  const { entry } = file
+  const { mode, uid, gid, xattrs } = entry
+  if (!isDeepStrictEqual([mode, uid, gid, xattrs], [old.mode, old.uid, old.gid, old.xattrs]))
+    return false
+  const { dataBytes, changedBytes } = measure(file)
   // A patch cannot make holes.
   const after = byIndex(entry.segments)
   if (

@@ -23,6 +23,8 @@ export interface TemplateFunctions {
 
 /** Maximum number of steps in one expansion, so that a template cannot stall the daemon. */
 const STEPS_MAX = 100_000
+/** Each this many bytes in the arguments of a function count as a step. */
+const BYTES_PER_STEP = 256
 /** Maximum output of one expansion, far more than a secret or config can hold. */
 const OUTPUT_BYTES_MAX = 8_000_000
 /** Maximum nesting depth of template calls. */
@@ -196,6 +198,9 @@ export class Evaluator {
       throw new TemplateError('wrong number of arguments')
     }
     const values = operands.map((operand) => this.#evalOperand(operand, dot))
+    // Otherwise a few steps could double a string until it fills the memory.
+    for (const value of [...values, ...piped])
+      this.#countStep(typeof value === 'string' ? Math.floor(value.length / BYTES_PER_STEP) : 0)
     return callee.call(...values, ...piped)
   }
 
@@ -246,8 +251,8 @@ export class Evaluator {
     this.#output.push(text)
   }
 
-  #countStep(): void {
-    this.#steps += 1
+  #countStep(count = 1): void {
+    this.#steps += count
     if (this.#steps > STEPS_MAX) throw new TemplateError('the template takes too many steps')
   }
 }

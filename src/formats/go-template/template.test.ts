@@ -126,6 +126,8 @@ test('invalid templates are rejected with the location and the reason', (t) => {
       /template calls are nested too deeply/,
     ],
     ['{{range 1000000000000}}{{end}}', /too many steps/],
+    ['{{$a := "a"}}{{range 99}}{{$a = print $a $a}}{{end}}', /too many steps/],
+    ['{{$a := printf "%9999d" 1}}{{range 40000}}{{$b := html $a}}{{end}}', /too many steps/],
     ['{{range 90000}}{{printf "%9999d" 1}}{{end}}', /too long/],
     ['{{if true}}'.repeat(5000), /nested too deeply/],
   ]

@@ -13,6 +13,12 @@ import type { HostProgram } from '../requirements/programs.ts'
 import { executionObstacle, findHostCopy, needsCarriedCopy } from './choice.ts'
 import type { CarriedFiles } from './manifest.ts'
 import { ProgramDirectory } from './program-directory.ts'
+import { cleanUp, type CleanUpComponents } from '../clean-ups.ts'
+
+interface Components extends CleanUpComponents {
+  readonly files: CarriedFiles | undefined
+  readonly log: Logger
+}
 
 interface NodeProgramOptions {
   readonly path: string
@@ -21,8 +27,7 @@ interface NodeProgramOptions {
 }
 
 export class NodePrograms {
-  readonly #files: CarriedFiles | undefined
-  readonly #log: Logger
+  readonly #components: Components
   readonly #directory: ProgramDirectory
   readonly #hostPath: string | undefined
   /** Programs share their libraries, so only one is unpacked at a time. */
@@ -34,12 +39,8 @@ export class NodePrograms {
   /** The latest problem with each program, so that it is logged only once. */
   readonly #problems = new Map<HostProgram, string | undefined>()
 
-  constructor(
-    { files, log }: { readonly files: CarriedFiles | undefined; readonly log: Logger },
-    { path, hostPath }: NodeProgramOptions,
-  ) {
-    this.#files = files
-    this.#log = log
+  constructor(components: Components, { path, hostPath }: NodeProgramOptions) {
+    this.#components = components
     this.#directory = new ProgramDirectory(path)
     this.#hostPath = hostPath
   }
@@ -61,7 +62,8 @@ export class NodePrograms {
       const isNew = problem !== this.#problems.get(program)
       this.#problems.set(program, problem)
       if (problem === undefined) return
-      if (isNew) this.#log.warn({ program: program.name, problem }, 'could not unpack a program')
+      if (isNew)
+        this.#components.log.warn({ program: program.name, problem }, 'could not unpack a program')
       if (this.#directory.setInUse(program) ?? findHostCopy(program, this.#hostPath)) return
       throw preconditionError(
         `cannot unpack ${program.name} into ${this.#directory.path}: ${problem}`,
@@ -71,7 +73,7 @@ export class NodePrograms {
 
   /** Returns what keeps the carried copy from running, if it is needed. */
   async #unpack(program: HostProgram): Promise<string | undefined> {
-    const [directory, files] = [this.#directory, this.#files]
+    const [directory, files] = [this.#directory, this.#components.files]
     if (!this.#isCarried.has(program)) await this.#choose(program)
     if (!this.isCarried(program) || files === undefined) return undefined
     if (this.#verified.get(program) === directory.fingerprint(files, program)) return undefined
@@ -86,7 +88,8 @@ export class NodePrograms {
   }
 
   async #choose(program: HostProgram): Promise<void> {
-    if (this.#isCarried.size === 0) await this.#directory.prune(this.#files?.id)
+    const prune = (): Promise<void> => this.#directory.prune(this.#components.files?.id)
+    if (this.#isCarried.size === 0) await cleanUp(this.#components, this.#directory.path, prune)
     const isInUse = this.#directory.setInUse(program) !== undefined
     const isCarried = await needsCarriedCopy(program, { isInUse, hostPath: this.#hostPath })
     if (!isCarried) await this.#directory.remove(program)

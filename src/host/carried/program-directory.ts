@@ -25,6 +25,7 @@ import { hashFile } from '../files/file-hash.ts'
 import { nearestExisting } from '../files/nearest-existing.ts'
 import type { HostProgram } from '../requirements/programs.ts'
 import { LINKER_FILE, commandFile, type CarriedFiles } from './manifest.ts'
+import { removeTree } from '../files/tree-removal.ts'
 
 const LINKS = 'bin'
 const MODE = 0o755
@@ -115,7 +116,7 @@ export class ProgramDirectory {
       kept.add(id)
     }
     for (const name of await listDirectory(this.path)) {
-      if (!kept.has(name)) await rm(join(this.path, name), { recursive: true })
+      if (!kept.has(name)) await removeTree(join(this.path, name))
     }
   }
 }

@@ -12,6 +12,7 @@ import { executionObstacle, needsCarriedCopy } from './choice.ts'
 import { carriedFiles } from './manifest.ts'
 import { NodePrograms } from './node-programs.ts'
 import { ProgramDirectory, linksPath, programsPath } from './program-directory.ts'
+import { type CleanUpComponents } from '../clean-ups.ts'
 
 const MEMORY_DIRECTORY = '/dev/shm'
 /** About twice the size of the required programs. */
@@ -21,11 +22,14 @@ const TEMPORARY_BYTES = 32 * 1024 ** 2
 let nodePrograms: NodePrograms | undefined
 
 /** Lets the daemon unpack programs into its data directory, which it must have locked. */
-export function openNodePrograms(log: Logger, dataDirectory: string): NodePrograms | undefined {
+export function openNodePrograms(
+  { log, cleanUps }: { readonly log: Logger } & CleanUpComponents,
+  dataDirectory: string,
+): NodePrograms | undefined {
   const files = carriedFiles()
   const path = programsPath(dataDirectory)
   if (files === undefined && !existsSync(path)) return undefined
-  nodePrograms = new NodePrograms({ files, log }, { path })
+  nodePrograms = new NodePrograms({ files, log, cleanUps }, { path })
   addToToolPath(linksPath(path))
   return nodePrograms
 }

@@ -1,9 +1,10 @@
 /** Changes to directories that survive a power cut. `durable-file.ts` does the same for files. */
-import { mkdir, readdir, rename, rm } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { mkdir, rename } from 'node:fs/promises'
+import { dirname } from 'node:path'
 import { syncPath } from '../../base/durable-file.ts'
 import { ignoreErrno } from '../../base/errors.ts'
 import { runTool } from '../run-command.ts'
+import { removeTree } from './tree-removal.ts'
 
 /** Timeout for `sync`, long enough to write gigabytes to a slow memory card. */
 const SYNC_TIMEOUT_MS = 60 * 60_000
@@ -17,13 +18,6 @@ export async function makeDirectoryDurably(path: string, mode: number): Promise<
   }
 }
 
-/** Creates a private directory or deletes its contents. Only creating it needs disk space. */
-export async function ensureEmptyDirectory(path: string): Promise<void> {
-  await makeDirectoryDurably(path, 0o700)
-  for (const name of await readdir(path))
-    await rm(join(path, name), { recursive: true, force: true })
-}
-
 /** Moves a file or a directory within one file system. */
 export async function renameDurably(from: string, to: string): Promise<void> {
   await rename(from, to)
@@ -33,7 +27,7 @@ export async function renameDurably(from: string, to: string): Promise<void> {
 
 /** Removes a file or a whole directory, if it exists. */
 export async function removeDurably(path: string): Promise<void> {
-  await rm(path, { recursive: true, force: true })
+  await removeTree(path)
   await syncPath(dirname(path)).catch(ignoreErrno('ENOENT'))
 }
 

@@ -12,7 +12,7 @@
  * byte). The exception is the functions that take the root as a path: they use ordinary strings.
  */
 import { constants, type Stats } from 'node:fs'
-import { open, type FileHandle } from 'node:fs/promises'
+import { open, opendir, type FileHandle } from 'node:fs/promises'
 import { assert } from '../../base/assert.ts'
 import { SwarmError, hasErrno, ignoreCode, ignoreErrno } from '../../base/errors.ts'
 import { pooledCalls, type FileCalls } from './file-calls.ts'
@@ -25,6 +25,10 @@ const TEXT_BYTES_MAX = 1024 * 1024
 /** Maximum depth of a path. Each level holds a descriptor open. */
 const DEPTH_MAX = 256
 const PARENT_MODE = 0o755
+/** Names that are read from a directory at a time. */
+const READ_NAMES = 256
+/** Entries that are handled concurrently. A small batch leaves room in the thread pool. */
+const BATCH_NAMES = 16
 
 /** A name in an open directory. The file does not have to exist. */
 export interface FileLocation {
@@ -99,6 +103,22 @@ export class Directory implements AsyncDisposable {
     return (await this.calls.readdir(this.at('.'), 'latin1')).toSorted()
   }
 
+  /**
+   * Reads the directory gradually, because it may hold millions of entries.
+   * @yields a few names at a time
+   */
+  async *nameBatches(): AsyncGenerator<readonly string[]> {
+    // Names need not be UTF-8. Node accepts this encoding, although its types omit it.
+    const options = { encoding: 'buffer' as BufferEncoding, bufferSize: READ_NAMES }
+    const entries = await opendir(this.at('.'), options).catch(ignoreErrno('ENOENT', 'EACCES'))
+    const batch: string[] = []
+    for await (const { name } of entries ?? []) {
+      batch.push(Buffer.from(name).toString('latin1'))
+      if (batch.length === BATCH_NAMES) yield batch.splice(0)
+    }
+    yield batch
+  }
+
   /** Opens a subdirectory. Returns undefined if the entry is missing, a link or another type. */
   async open(name: string): Promise<Directory | undefined> {
     try {
@@ -118,14 +138,6 @@ export class Directory implements AsyncDisposable {
   async chmod(name: string, mode: number): Promise<void> {
     await using file = await holdFile(this.calls, this.at(name), constants.O_NOFOLLOW)
     if (!(await file.stat()).isSymbolicLink()) await this.calls.chmod(file.address, mode)
-  }
-
-  /** Removes an entry recursively. */
-  async remove(name: string): Promise<void> {
-    await using subdirectory = await this.open(name)
-    if (subdirectory === undefined) return await this.calls.unlink(this.at(name))
-    for (const child of await subdirectory.names()) await subdirectory.remove(child)
-    await this.calls.rmdir(this.at(name))
   }
 
   /**

@@ -1,14 +1,7 @@
 /** Measures a tree that programs may be changing, through descriptors (`rooted-files.ts`). */
 import type { Stats } from 'node:fs'
-import { opendir } from 'node:fs/promises'
 import { ignoreErrno } from '../../base/errors.ts'
 import { Directory } from './rooted-files.ts'
-
-/** Files that are looked up concurrently. A small batch leaves room in the thread pool. */
-const BATCH_FILES = 16
-
-/** Names that are read from a directory at a time. */
-const READ_NAMES = 256
 
 /** Each level holds descriptors open, so deeper directories are not counted. */
 const DEPTH_MAX = 256
@@ -38,7 +31,7 @@ async function directorySize(
   measurement: Measurement,
 ): Promise<number> {
   let sizeBytes = 0
-  for await (const batch of nameBatches(directory)) {
+  for await (const batch of directory.nameBatches()) {
     measurement.signal?.throwIfAborted()
     const lookups = batch.map((name) => directory.entry(name).catch(ignoreUnreachable))
     for (const entry of await Promise.all(lookups)) {
@@ -51,22 +44,6 @@ async function directorySize(
     }
   }
   return sizeBytes
-}
-
-/**
- * Reads a directory gradually, because it may hold millions of entries.
- * @yields names, as byte strings
- */
-async function* nameBatches(directory: Directory): AsyncGenerator<readonly string[]> {
-  // Names need not be UTF-8. Node accepts this encoding, although its types omit it.
-  const options = { encoding: 'buffer' as BufferEncoding, bufferSize: READ_NAMES }
-  const entries = await opendir(directory.at('.'), options).catch(ignoreUnreachable)
-  const batch: string[] = []
-  for await (const { name } of entries ?? []) {
-    batch.push(Buffer.from(name).toString('latin1'))
-    if (batch.length === BATCH_FILES) yield batch.splice(0)
-  }
-  yield batch
 }
 
 function countOnce({ size, nlink, dev, ino }: Stats, { linkedFiles }: Measurement): number {

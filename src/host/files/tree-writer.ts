@@ -17,6 +17,7 @@ import type { Directory, OpenLocation, FileLocation } from './rooted-files.ts'
 import type { SpecialFile } from '../system-calls.ts'
 import { badTar } from '../../formats/tar/tar-error.ts'
 import type { TarEntry } from '../../formats/tar/tar-header.ts'
+import { removeEntry } from './tree-removal.ts'
 
 /** Linux's `NAME_MAX`. */
 const NAME_BYTES_MAX = 255
@@ -163,7 +164,7 @@ export class TreeWriter implements AsyncDisposable {
     if (name === '.') throw badTar('the root is not a directory')
     // The cached parent path may now resolve to a different directory.
     if (stats.isDirectory() || stats.isSymbolicLink()) this.#parentPath = undefined
-    await directory.remove(name)
+    await removeEntry(directory, name)
     if (!stats.isDirectory()) return
     for (const child of this.#directories.keys()) {
       if (isWithin(child, path)) this.#directories.delete(child)

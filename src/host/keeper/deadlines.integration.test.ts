@@ -1,7 +1,7 @@
 /** Tests that the real keeper process kills tasks at their deadlines, however it is treated. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { ExecutionContext } from 'ava'
@@ -67,6 +67,13 @@ addonTest('a task is killed at its latest deadline, with no daemon connected', a
   t.is(await due.ended, 'SIGKILL')
   t.true(inMs(0) >= killAtMs)
   t.true(isAlive(later.process))
+})
+
+addonTest('the keeper runs the command that resumes a sandbox', async (t) => {
+  const { keeper, directory } = await openKeeper(t)
+  const file = join(directory, 'was resumed')
+  await keeper.setThaw('sandbox', inMs(0), ['run', '/bin/sh', '-c', ': >"$0"', file])
+  await t.notThrowsAsync(until(() => existsSync(file)))
 })
 
 addonTest('a process that has only the PID of a task is left alone', async (t) => {

@@ -10,7 +10,7 @@ import { descriptorOf } from '../socket-descriptor.ts'
 import type { Native } from '../addon.ts'
 
 /** Must match `KEEPER_VERSION` in `native/keeper/keeper.h`. */
-const VERSION = 5
+const VERSION = 6
 
 /** The first version that serves node-local networks. */
 const LOCAL_NAMES_VERSION = 3

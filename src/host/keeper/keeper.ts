@@ -60,6 +60,11 @@ interface ProcessDeadline {
   readonly killAtMs: number
 }
 
+/** How the keeper resumes a paused container: it writes to a freezer, or runs a command. */
+export type Thaw =
+  | readonly [type: 'write', file: string, text: string]
+  | readonly [type: 'run', ...command: string[]]
+
 /** The operations on one of the keeper's name tables and its sockets. */
 type KeeperNames = Pick<Keeper, 'listen' | 'drop' | 'renew' | 'set' | 'ready' | 'setResponder'>
 
@@ -228,6 +233,20 @@ export class Keeper {
   /** Removes the deadline of a task that has ended. */
   clearDeadline(taskId: string): void {
     if (this.#deadlines.delete(taskId)) this.#connection.send(`forget ${taskId}`)
+  }
+
+  /**
+   * Has the keeper resume a container at `atMs` on CLOCK_BOOTTIME. Call it repeatedly: an outdated
+   * keeper ignores it, and it is not replayed to a new one.
+   */
+  async setThaw(containerId: string, atMs: number, thaw: Thaw): Promise<void> {
+    if (this.#state === 'lost') await this.#restart()
+    this.#connection.send([`thaw pause-${containerId} ${Math.floor(atMs)}`, ...thaw].join('\t'))
+  }
+
+  /** Also removes a deadline that an earlier daemon has set. */
+  clearThaw(containerId: string): void {
+    this.#connection.send(`forget pause-${containerId}`)
   }
 
   /** Makes the keeper confirm to their standbys that these tasks, and no others, are running. */

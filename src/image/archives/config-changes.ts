@@ -96,18 +96,16 @@ function applyLabel(argument: string, current: ImageSettings): ImageSettings {
 }
 
 function applyExpose(argument: string, current: ImageSettings): ImageSettings {
-  const ports = splitWords(argument, current).flatMap((word) => {
+  const ports = new Set<string>()
+  for (const word of splitWords(argument, current)) {
     const [, first, last = first, protocol = 'tcp'] = PORTS.exec(word) ?? []
     const [from, to] = [Number(first), Number(last)]
     if (!(from >= 1 && from <= to && to <= HIGHEST_PORT)) {
       throw invalidChange(`EXPOSE ${word}: expected a port such as 80, 53/udp or 8000-8010`)
     }
-    return Array.from(
-      { length: to - from + 1 },
-      (_, at) => `${from + at}/${protocol.toLowerCase()}`,
-    )
-  })
-  return { ExposedPorts: { ...current.ExposedPorts, ...toDockerSet(ports) } }
+    for (let port = from; port <= to; port += 1) ports.add(`${port}/${protocol.toLowerCase()}`)
+  }
+  return { ExposedPorts: { ...current.ExposedPorts, ...toDockerSet([...ports]) } }
 }
 
 function applyVolume(argument: string, current: ImageSettings): ImageSettings {

@@ -28,6 +28,7 @@ import type { ImageSettings } from '../interfaces.ts'
 import { abortError } from '../single-flight.ts'
 import { MAX_LAYER_BYTES } from '../unpack/layer-unpacker.ts'
 import { TarReader } from '../../formats/tar/tar-reader.ts'
+import { withTimeLimit } from '../../base/time-limit.ts'
 
 /** Prefix for error messages. */
 const subject = 'image import'
@@ -81,7 +82,7 @@ export async function importFiles(
   }
   let inherited = base?.config.config ?? {}
   for (const added of settings) inherited = mergeSettings(inherited, added)
-  const defaults = applyChanges(options.changes, inherited)
+  const defaults = withTimeLimit('changes', () => applyChanges(options.changes, inherited))
   const archive = Archive.empty(storage.content)
   try {
     const { layer, diffId } = await stageLayer(archive, tar, options.signal)

@@ -16,7 +16,7 @@ import { WASM_TYPES } from '../oci/oci-document.ts'
 import type { ImageStorage, LocalImages } from '../storage/local-images.ts'
 import { DEFAULT_TAG, familiarName } from '../oci/reference.ts'
 import { abortError } from '../single-flight.ts'
-import type { Tag, TagTarget } from '../storage/tag-table.ts'
+import type { ImageSource, Tag, TagTarget } from '../storage/tag-table.ts'
 import { verifyLayer, type LayerSource } from '../unpack/layer-unpacker.ts'
 
 /** Maximum number of layers unpacked or fetched concurrently. Each needs a child process. */
@@ -43,8 +43,8 @@ export interface LoadOptions {
   readonly validateNames: (names: Iterable<string>) => void
   /** Called with each image's digest before its names are assigned. */
   readonly onUse: (digest: Digest) => void
-  /** Set if the names come from a registry, so that they do not become local to the swarm. */
-  readonly isPull?: boolean
+  /** Unset for a user's own images. Names from a registry do not become local to the swarm. */
+  readonly source?: ImageSource | undefined
   readonly signal?: AbortSignal
 }
 
@@ -197,7 +197,7 @@ export async function nameImages(
   storage: ImageStorage,
   local: LocalImages,
   images: readonly ArchiveImage[],
-  { resolveLatest, validateNames, isPull = false }: LoadOptions,
+  { resolveLatest, validateNames, source }: LoadOptions,
 ): Promise<LoadResult> {
   const names = new Map<string, Digest>()
   for (const { tree, tags } of images) for (const tag of tags) names.set(tag, tree.digest)
@@ -210,7 +210,13 @@ export async function nameImages(
   await storage.tags.write((table) => ({
     addImages: images.map(({ tree }) => tree.digest),
     addNameless: images.filter(({ tags }) => tags.length === 0).map(({ tree }) => tree.digest),
-    addLocal: isPull ? [] : [...names.keys()],
+    setSources: new Map(
+      images.map(({ tree: { digest } }) => [
+        digest,
+        table.isUserImage(digest) ? undefined : source,
+      ]),
+    ),
+    addLocal: source === 'registry' ? [] : [...names.keys()],
     setTags: new Map(
       [...names].map(([name, digest]): [string, Tag] => {
         const known = [latest.get(name), table.tags().get(name)]

@@ -1,9 +1,10 @@
 /**
- * Schedules garbage collection (`garbage.ts`). It runs periodically, when the disk is full, after
- * images are removed, and after layers are unpacked and their blobs become redundant.
+ * Schedules garbage collection (`garbage.ts`). It runs periodically, when disk space is short,
+ * after images are removed, and after layers are unpacked and their blobs become redundant.
  */
 import { delay } from '../../base/clock.ts'
-import { isDiskError, isSwarmError } from '../../base/errors.ts'
+import { abortAfter } from '../../base/deadline.ts'
+import { SwarmError, isDiskError, isDiskFullError, isSwarmError } from '../../base/errors.ts'
 import type { ReadWriteLock } from '../../base/read-write-lock.ts'
 import type { Digest } from '../oci/digest.ts'
 import { collectGarbage, type PartialLayers } from './garbage.ts'
@@ -12,18 +13,23 @@ import { layerSource } from '../archives/image-loader.ts'
 import { layersOf } from '../oci/image-tree.ts'
 import type { ImageStorage, LocalImages } from '../storage/local-images.ts'
 import type { ImageAccess } from '../swarm-interfaces.ts'
-import type { Retention } from './retention.ts'
+import type { Reclaimer, Shortage } from '../../host/reclaimer.ts'
+import { IMAGE_KINDS, type ImageKind, type Retention } from './retention.ts'
 import type { UnfinishedImages } from '../storage/unfinished-images.ts'
 import type { ClockAndLog } from '../../base/components.ts'
 
 /** Interval between periodic collections. */
 export const COLLECTION_INTERVAL_MS = 10 * 60_000
 
+/** A transfer can hold the lock for hours, and every request for room waits in line meanwhile. */
+export const LOCK_TIMEOUT_MS = 30_000
+
 interface CollectorComponents extends ClockAndLog {
   readonly parts: ImageStorage
   readonly local: LocalImages
   readonly lock: ReadWriteLock
   readonly retention: Retention
+  readonly diskSpace: Reclaimer
   readonly unfinished: UnfinishedImages
   readonly access: Pick<ImageAccess, 'needsBlobs'>
   /** Undefined if there are no peers to fetch layers from. */
@@ -46,6 +52,22 @@ export class ImageCollector {
     return this.#components.unfinished
   }
 
+  get diskSpace(): Reclaimer {
+    return this.#components.diskSpace
+  }
+
+  /** Lets a shortage of disk space delete images, after which `onRemoval` is called. */
+  offerSpace(onRemoval: () => Promise<unknown>): void {
+    for (const kind of IMAGE_KINDS) {
+      this.diskSpace.register(kind, async (shortage) => {
+        const hasDeleted = await this.#reclaim(kind, shortage)
+        if (hasDeleted) await onRemoval()
+        return hasDeleted
+      })
+    }
+    this.diskSpace.register('partial images', (shortage) => this.#reclaimPartial(shortage))
+  }
+
   /** Collects periodically until `signal` aborts, calling `onCollected` after each collection. */
   async runPeriodically(signal: AbortSignal, onCollected: () => Promise<unknown>): Promise<void> {
     const survive = (error: unknown): void => {
@@ -61,24 +83,60 @@ export class ImageCollector {
     }
   }
 
-  /** Deletes expired images and unreferenced content. Returns the number of bytes freed. */
-  async collect({ isDiskFull } = { isDiskFull: false }): Promise<number> {
+  /** Deletes expired images and unreferenced content. */
+  async collect(): Promise<void> {
     const { lock, local, retention, log } = this.#components
-    return lock.exclusive(async () => {
+    await lock.exclusive(async () => {
       local.clearCache()
       try {
-        await retention.evict({ isDiskFull })
-        // On a full disk, also delete partly fetched images, to make space for an image that may
-        // fit.
-        return await this.#deleteGarbage(isDiskFull ? [] : await this.#recentImages())
+        await retention.expire()
+        await this.#deleteGarbage(await this.#recentImages())
       } catch (error) {
         // An unreadable image is reported to the user when it is used. Here, the error only
         // postpones the collection.
         if (!isSwarmError(error) && !isDiskError(error)) throw error
         log.warn({ err: error }, 'image garbage collection failed')
-        return 0
       }
     })
+  }
+
+  /** For transfers. Unlike other work that needs room, they wait for each other without a limit. */
+  retryIfFull<T>(work: () => Promise<T>, signal: AbortSignal): Promise<T> {
+    const onError = async (error: unknown): Promise<never> => {
+      if (isDiskFullError(error)) await this.#components.lock.exclusive(async () => {}, signal)
+      throw error
+    }
+    return this.diskSpace.retryIfFull(() => work().catch(onError), signal)
+  }
+
+  /** Deletes images of one kind until the shortage is over. Returns whether there were any. */
+  async #reclaim(kind: ImageKind, { isUrgent, isOver }: Shortage): Promise<boolean> {
+    const { clock, lock, local, retention } = this.#components
+    if ((await retention.replaceable(kind, isUrgent)).length === 0) return false
+    using limit = abortAfter(
+      clock,
+      LOCK_TIMEOUT_MS,
+      undefined,
+      () => new SwarmError('UNAVAILABLE', 'an image is being transferred'),
+    )
+    return await lock.exclusive(async () => {
+      local.clearCache()
+      const images = await retention.replaceable(kind, isUrgent)
+      for (const digest of images) {
+        await retention.evict([digest])
+        await this.#deleteGarbage(await this.#recentImages())
+        if (await isOver()) break
+      }
+      return images.length > 0
+    }, limit.signal)
+  }
+
+  /** Deletes what interrupted transfers have left, unless one is running. */
+  async #reclaimPartial({ isUrgent }: Shortage): Promise<boolean> {
+    const { lock, local } = this.#components
+    if (!isUrgent || !lock.isIdle) return false
+    local.clearCache()
+    return (await lock.exclusive(() => this.#deleteGarbage([]))) > 0
   }
 
   /**

@@ -1,6 +1,7 @@
 /** Tests which images a node keeps, and for how long. */
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
 import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
 import { silentLogger } from '../../base/log.ts'
@@ -8,7 +9,7 @@ import { delay, systemClock } from '../../base/clock.ts'
 import { systemRandom } from '../../base/random.ts'
 import { testRequiring } from '../../base/testing/needs.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
-import { COLLECTION_INTERVAL_MS } from './image-collector.ts'
+import { COLLECTION_INTERVAL_MS, LOCK_TIMEOUT_MS } from './image-collector.ts'
 import { ImageStore } from '../image-store.ts'
 import { RETENTION_MS } from './retention.ts'
 import { dockerArchive, buildTar, temporaryDirectory } from '../testing/image-fixtures.ts'
@@ -23,12 +24,18 @@ import {
   rejectionOf,
 } from '../testing/store-helpers.ts'
 import { unchecked } from '../../base/testing/mesh-methods.ts'
+import { diskUsage } from '../../host/disk-space.ts'
+import { CHECK_INTERVAL_MS, Reclaimer } from '../../host/reclaimer.ts'
+import { nameImages } from '../archives/image-loader.ts'
+import type { Digest } from '../oci/digest.ts'
+import type { ImageSource } from '../storage/tag-table.ts'
 
 /** The node under test, and a peer that it can fetch images from. */
 class Fixture implements AsyncDisposable {
   readonly clock = new ManualClock()
   readonly network = new PeerNetwork()
   readonly path: string
+  readonly diskSpace: Reclaimer
   /** The image references in services and tasks; undefined if they are unknown. */
   wanted: ReadonlySet<string> | undefined = new Set()
   readonly #directory: TemporaryDirectory
@@ -37,6 +44,7 @@ class Fixture implements AsyncDisposable {
   private constructor(directory: TemporaryDirectory) {
     this.#directory = directory
     this.path = `${directory.path}/node`
+    this.diskSpace = new Reclaimer({ clock: this.clock, log: silentLogger }, this.path)
   }
 
   static async create(): Promise<Fixture> {
@@ -50,6 +58,7 @@ class Fixture implements AsyncDisposable {
         log: silentLogger,
         random: systemRandom,
         peers: this.network.node('node'),
+        diskSpace: this.diskSpace,
         wanted: () => Promise.resolve(this.wanted),
       },
       { directory: this.path },
@@ -105,7 +114,7 @@ test('a fetched image is removed an hour after it was last referenced', async (t
   t.is(listStoreFiles(fixture.path).length, 3, 'manifest, config, layer')
 })
 
-test('while there is free space, a loaded image is kept unless its name moves to another image', async (t) => {
+test('a loaded image is kept unless its name moves to another image', async (t) => {
   await using fixture = await Fixture.create()
   {
     await using node = await fixture.openNode()
@@ -197,29 +206,135 @@ test('the parts of an incomplete image are kept for an hour and then deleted', a
   t.deepEqual(listStoreFiles(fixture.path), [])
 })
 
-/** Mounts a 6 MB filesystem on the node's directory until disposed. */
-function mountSmallDisk({ path }: Fixture): Disposable {
+/** Mounts a small filesystem on the node's directory until disposed. */
+function mountSmallDisk({ path }: Fixture, size = '6m'): Disposable {
   mkdirSync(path)
-  execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=6m', 'skein-image-test', path])
+  execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${size}`, 'skein-image-test', path])
   return { [Symbol.dispose]: () => void execFileSync('umount', ['-l', path]) }
 }
 
 const tmpfsTest = testRequiring('root', 'mounts')
-tmpfsTest('when space is low, a loaded image is removed an hour after its last use', async (t) => {
+
+const MEGABYTE = 1_000_000
+
+function largeArchive(name: string): ReturnType<typeof dockerArchive> {
+  const content = Buffer.from(systemRandom.bytes(MEGABYTE))
+  return dockerArchive([name], [buildTar([{ path: 'large', content }])])
+}
+
+/** Names an image as a channel's import or a pull does, with the content from `peer`. */
+async function receive(
+  { node, peer }: Record<'node' | 'peer', ImageStore>,
+  name: string,
+  source: ImageSource,
+): Promise<void> {
+  await load(peer, largeArchive(name))
+  const { digest } = await node.ensure(name)
+  const { parts, local, naming, retention } = node.commands.components
+  if (source === 'channel') await retention.onImport([digest as Digest])
+  const image = { tree: await local.tree(digest as Digest), tags: [`docker.io/library/${name}`] }
+  await nameImages(parts, local, [image], { ...naming(), source })
+}
+
+test('a channel’s image expires unless it is required or a user has tagged it', async (t) => {
+  await using fixture = await Fixture.create()
+  const stores = { peer: await fixture.openPeer(), node: await fixture.openNode() }
+  for (const name of ['app:1', 'app:2', 'app:3']) await receive(stores, name, 'channel')
+  await receive(stores, 'pulled:1', 'registry')
+  await stores.node.commands.tag('app:1', 'mine:1')
+  fixture.wanted = new Set(['app:3'])
+  await fixture.advance(RETENTION_MS)
+  t.deepEqual(await listTags(stores.node), ['app:1', 'app:3', 'mine:1', 'pulled:1'])
+})
+
+tmpfsTest('room is made in order, even after a restart, and a loaded image stays', async (t) => {
+  await using fixture = await Fixture.create()
+  using _disk = mountSmallDisk(fixture, '12m')
+  const peer = await fixture.openPeer()
+  {
+    await using node = await fixture.openNode()
+    await load(node, largeArchive('loaded:1'))
+    await receive({ node, peer }, 'pulled:1', 'registry')
+    await load(peer, largeArchive('fetched:1'))
+    await node.ensure('fetched:1')
+    for (const name of ['app:1', 'app:2', 'app:3']) await receive({ node, peer }, name, 'channel')
+  }
+  fixture.wanted = undefined
+  await using node = await fixture.openNode()
+  const { diskSpace } = fixture
+  await t.throwsAsync(diskSpace.reclaim(11 * MEGABYTE, { mustExhaust: true }), {
+    message: /^cannot delete old channel images: no leader/,
+  })
+  fixture.wanted = new Set(['app:3'])
+  await receive({ node, peer }, 'app:4', 'channel')
+  const removals: string[][] = []
+  for (let step = 0; step < 5; step++) {
+    const before = await listTags(node)
+    await diskSpace.reclaim((await diskSpace.reclaim(0)) + MEGABYTE / 2)
+    const after = await listTags(node)
+    removals.push(before.filter((name) => !after.includes(name)))
+  }
+  t.deepEqual(removals, [['app:1'], ['app:2'], ['fetched:1'], ['pulled:1'], []])
+  t.deepEqual(await listTags(node), ['app:3', 'app:4', 'loaded:1'], 'app:4 awaits its deployment')
+})
+
+tmpfsTest('above 80%, only images that will not be fetched again are removed', async (t) => {
+  await using fixture = await Fixture.create()
+  using _disk = mountSmallDisk(fixture, '80m')
+  const peer = await fixture.openPeer()
+  {
+    await using node = await fixture.openNode()
+    await receive({ node, peer }, 'app:1', 'channel')
+    await receive({ node, peer }, 'pulled:1', 'registry')
+    for (const name of ['replica:1', 'busy:1']) {
+      await load(peer, largeArchive(name))
+      await node.ensure(name)
+    }
+  }
+  await using node = await fixture.openNode()
+  await node.ensure('busy:1')
+  let waits = 0
+  const after = fixture.clock.after.bind(fixture.clock)
+  fixture.clock.after = (delayMs, callback) => {
+    if (delayMs >= CHECK_INTERVAL_MS) waits++
+    return after(delayMs, callback)
+  }
+  const stop = new AbortController()
+  const watching = fixture.diskSpace.watch(stop.signal)
+  const check = async (): Promise<string[]> => {
+    const before = waits
+    await fixture.clock.advance(CHECK_INTERVAL_MS)
+    const hasChecked = (): boolean => waits > before
+    while (!hasChecked()) await setImmediate()
+    return await listTags(node)
+  }
+  t.deepEqual(await check(), ['app:1', 'busy:1', 'pulled:1', 'replica:1'])
+  const { usedBytes, sizeBytes } = diskUsage(fixture.path)
+  writeFileSync(`${fixture.path}/other`, Buffer.alloc(Math.floor(0.85 * sizeBytes) - usedBytes))
+  t.deepEqual(await check(), ['busy:1', 'pulled:1'])
+  stop.abort()
+  await watching
+})
+
+tmpfsTest('a long transfer does not keep other data from making room', async (t) => {
   await using fixture = await Fixture.create()
   using _disk = mountSmallDisk(fixture)
-  await using node = await fixture.openNode()
-  fixture.wanted = new Set(['named:1'])
-  await load(node, dockerArchive(['named:1'], [baseLayer]))
-  await load(node, dockerArchive(['old:1'], [appLayer]))
-  await load(node, dockerArchive(['chosen:1'], [baseLayer, appLayer]))
-  await fixture.advance(RETENTION_MS / 2)
-  await load(node, dockerArchive(['new:1'], [appLayer, baseLayer]))
-  await node.resolve('chosen:1')
-  await fixture.advance(RETENTION_MS / 2)
-  t.deepEqual(await listTags(node), ['chosen:1', 'named:1', 'new:1'])
-  await fixture.advance(RETENTION_MS / 2)
-  t.deepEqual(await listTags(node), ['named:1'])
+  await load(await fixture.openPeer(), largeArchive('fetched:1'))
+  const node = await fixture.openNode()
+  await node.ensure('fetched:1')
+  const { clock, diskSpace, path } = fixture
+  writeFileSync(`${path}/cache`, Buffer.alloc(MEGABYTE))
+  diskSpace.register('build cache', () => rm(`${path}/cache`).then(() => true))
+  const transfer = Promise.withResolvers<void>()
+  const held = node.commands.components.lock.shared(() => transfer.promise)
+  const [neededBytes, timers] = [(await diskSpace.reclaim(0)) + MEGABYTE / 2, clock.pending]
+  const available = diskSpace.reclaim(neededBytes)
+  while (clock.pending === timers) await setImmediate()
+  await clock.advance(LOCK_TIMEOUT_MS)
+  t.true((await available) >= neededBytes)
+  t.deepEqual(await listTags(node), ['fetched:1'])
+  transfer.resolve()
+  await held
 })
 
 tmpfsTest('on a full disk, an unreferenced image is evicted immediately', async (t) => {

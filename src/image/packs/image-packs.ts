@@ -58,7 +58,13 @@ export class LocalImagePacks implements ImagePacks {
 
   async check(body: Bytes, options: ImportOptions): Promise<PackPlan> {
     const catalogue = await decodeMessage(catalogueSchema, (await splitMessage(body)).message)
-    const plan = await this.#serially(() => planImport(this.#components, catalogue, options))
+    const plan = await this.#components.collector.retryIfFull(
+      () => this.#serially(() => planImport(this.#components, catalogue, options)),
+      options.signal,
+    )
+    // No import follows if the images are here already.
+    if (options.source !== undefined)
+      await this.#components.retention.onImport(plan.images.map(({ digest }) => digest))
     return {
       images: plan.images.map(({ reference, digest, isCurrent }) => ({
         reference,
@@ -84,7 +90,7 @@ export class LocalImagePacks implements ImagePacks {
       const roots = plan.images.filter(({ isCurrent }) => !isCurrent).map(({ digest }) => digest)
       const store = (): Promise<void> => this.#store(catalogue, plan, rest, options.signal)
       await this.#whileUnfinished(roots, store)
-      return await this.#assignNames(plan)
+      return await this.#assignNames(plan, options)
     })
     if (digests.size === 0) return []
     log.info({ images: [...digests], names: [...named.keys()] }, 'images imported')
@@ -145,9 +151,13 @@ export class LocalImagePacks implements ImagePacks {
     await fetcher?.fetchBlob(digest, sizeBytes, signal)
   }
 
-  async #assignNames({ images }: ImportPlan): ReturnType<typeof nameImages> {
-    const { parts, local, naming } = this.#components
-    const options = naming()
+  async #assignNames(
+    { images }: ImportPlan,
+    { source }: ImportOptions,
+  ): ReturnType<typeof nameImages> {
+    const { parts, local, naming, retention } = this.#components
+    const options = { ...naming(), source }
+    if (source !== undefined) await retention.onImport(images.map(({ digest }) => digest))
     for (const { digest } of images) options.onUse(digest)
     const changed = images
       .filter(({ isCurrent }) => !isCurrent)

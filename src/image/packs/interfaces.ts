@@ -43,6 +43,8 @@ export interface ImportOptions {
   readonly base: string | undefined
   /** The size of the pack's frames. */
   readonly frameBytes: number
+  /** Set if a channel has supplied the pack, so that its images may expire. */
+  readonly source?: 'channel' | undefined
   readonly signal: AbortSignal
 }
 

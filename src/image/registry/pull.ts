@@ -70,7 +70,7 @@ export async function pullImage(
   // Signatures come first, so that an interrupted pull leaves no image without them.
   for (const status of await signatures.pull(repository, digest, signal)) onStep({ status })
   options.onUse(digest)
-  await nameImages(parts, local, [{ tree, tags: names }], { ...options, isPull: true })
+  await nameImages(parts, local, [{ tree, tags: names }], { ...options, source: 'registry' })
 
   onStep({ status: `Digest: ${digest}` })
   const displayName = parsed.digest === undefined ? names.map(familiarName).join() : reference

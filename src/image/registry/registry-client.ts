@@ -12,6 +12,7 @@ import type {
   RepositoryConfig,
 } from './registry-session.ts'
 import type { RetryOptions } from './retry.ts'
+import { LOGIN_PAGE, skipBody } from './transport/login-page.ts'
 
 /** An index or manifest as returned by a registry. */
 export interface RemoteManifest {
@@ -161,7 +162,7 @@ export class Repository {
   async send(target: string, { signal, ...request }: SendOptions): Promise<Reply> {
     using watch = this.#watchdog(signal, request.body ? WRITE_TIMEOUT_MS : TIMEOUT_MS)
     const reply = await this.#request(target, { ...request, watch })
-    await discardBody(reply.response)
+    if ((await skipBody(reply.response)).wasWebPage) throw this.error(`returned ${LOGIN_PAGE}`)
     return reply
   }
 

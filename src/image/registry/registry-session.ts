@@ -23,6 +23,7 @@ import {
 import { TransientError } from './retry.ts'
 import type { Fetcher, HttpRequest } from './transport/fetcher.ts'
 import type { ClockAndLog } from '../../base/components.ts'
+import { LOGIN_PAGE, isWebPage } from './transport/login-page.ts'
 
 export interface ClientComponents extends ClockAndLog {
   readonly fetch: Fetcher
@@ -127,9 +128,13 @@ export class RegistrySession {
    * @yields its bytes
    * @throws UNAVAILABLE, ABORTED
    */
-  async *stream({ body }: Response, watch: StallWatchdog): AsyncGenerator<Uint8Array, void> {
+  async *stream(response: Response, watch: StallWatchdog): AsyncGenerator<Uint8Array, void> {
+    let [isFirst, isLoginPage] = [true, false]
     try {
-      for await (const chunk of body ?? []) {
+      for await (const chunk of response.body ?? []) {
+        isLoginPage = isFirst && isWebPage(response, chunk)
+        if (isLoginPage) break
+        isFirst = false
         watch.extend()
         yield chunk
       }
@@ -137,6 +142,7 @@ export class RegistrySession {
       const failure = this.#toSwarmError(error, watch)
       throw failure.code === 'UNAVAILABLE' ? new TransientError(failure.message) : failure
     }
+    if (isLoginPage) throw this.error(`returned ${LOGIN_PAGE}`)
   }
 
   /** @throws UNAVAILABLE if the body is longer than `limit` */

@@ -96,8 +96,11 @@ async function downloadRemainder(repository: Repository, transfer: Transfer): Pr
   const { digest, sizeBytes, blob, onData, signal } = transfer
   const request = { digest, offset: blob.sizeBytes }
   await repository.downloadBlob(request, signal, async ({ offset, chunks }) => {
-    if (offset !== blob.sizeBytes) await blob.clear()
+    // Keep the earlier bytes until it is clear that this is not a login page.
+    let isRestart = offset !== blob.sizeBytes
     for await (const chunk of chunks) {
+      if (isRestart) await blob.clear()
+      isRestart = false
       if (blob.sizeBytes + chunk.length > sizeBytes) {
         await blob.clear()
         throw repository.error(`sent more of blob ${digest} than the size in its manifest`)

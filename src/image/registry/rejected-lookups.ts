@@ -7,8 +7,8 @@ import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError, type SwarmError } from '../../base/errors.ts'
 
-/** The maximum bounds how long it takes to notice that the image has been pushed. */
-const BACKOFF = { minMs: 2_000, maxMs: 2 * 60_000 }
+/** A rejection must expire before a task's restart backoff of a minute, or the two would add up. */
+const BACKOFF = { minMs: 2_000, maxMs: 55_000 }
 /** A lookup that has been evicted starts its backoff over. */
 const LOOKUPS_MAX = 256
 

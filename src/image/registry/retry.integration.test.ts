@@ -72,6 +72,36 @@ test('an outage does not make a pull from an insecure registry give up TLS', asy
   t.deepEqual([...protocols], ['https:'])
 })
 
+function sendLoginPage(response: ServerResponse): void {
+  send(response, 200, '<html><title>Guest network</title>', { 'content-type': 'text/html' })
+}
+
+test('a login page is not taken for a manifest, or for the success of a push', async (t) => {
+  await using registry = await startRegistry()
+  await using fixture = await registryFixture()
+  const store = await fixture.store()
+  await pull(store, `${registry.host}/library/web:1`)
+  registry.intercept = (_request, response) => (sendLoginPage(response), true)
+  const expected = { code: 'UNAVAILABLE', message: /login page/ }
+  await t.throwsAsync(pull(store, `${registry.host}/library/web:2`), expected)
+  await t.throwsAsync(store.push(`${registry.host}/library/web:1`, { onStep: () => {} }), expected)
+})
+
+test('a login page does not replace the part of a layer that has arrived', async (t) => {
+  await using registry = await startRegistry()
+  await using fixture = await registryFixture()
+  const clock = new SimulatedClock()
+  const store = await fixture.store({ clock })
+  const options = { onStep: skipRetryWaits(clock) }
+  onLayer(registry, (response, attempt) => (attempt === 1 ? sendPart : sendLoginPage)(response))
+  const reference = `${registry.host}/library/web:1`
+  await t.throwsAsync(pull(store, reference, options), { message: /login page/ })
+  const ranges: unknown[] = []
+  onLayer(registry, (response) => ranges.push(response.req.headers.range))
+  await pull(store, reference, options)
+  t.deepEqual(ranges, [`bytes=${PART_BYTES}-`])
+})
+
 test("a problem with the node's own settings is reported once and not retried", async (t) => {
   await using fixture = await registryFixture()
   const fetch: Fetcher = () => Promise.reject(new SwarmError('UNAVAILABLE', 'ca.crt is damaged'))

@@ -21,7 +21,8 @@ import { digestHex, digestFromHex, isDigest, sha256, type Digest } from '../oci/
 import { syncPath } from '../../base/durable-file.ts'
 import { abortError } from '../single-flight.ts'
 import { MAX_DOCUMENT_BYTES, READ_BYTES, StagedBlob, documentTooLarge } from './staged-blob.ts'
-import { ensureEmptyDirectory } from '../../host/files/durable-directory.ts'
+import { cleanUp, type CleanUpComponents } from '../../host/clean-ups.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 /** Bytes of randomness in the name of a temporary file. */
 const TEMPORARY_NAME_BYTES = 8
@@ -33,7 +34,7 @@ interface LayerTars {
   tar(diffId: Digest, offset: number): AsyncIterable<Uint8Array>
 }
 
-interface ContentComponents {
+interface ContentComponents extends CleanUpComponents {
   readonly random: Random
   readonly layers?: LayerTars
 }
@@ -45,7 +46,7 @@ export class ContentStore {
   readonly #downloadsDirectory: string
   /** The downloads in progress. Their promises never reject. */
   readonly #downloads = new Map<Digest, Promise<unknown>>()
-  readonly #random: Random
+  readonly #components: ContentComponents
   readonly #reserve: DiskReserve
   readonly #layers: LayerTars | undefined
   /** Size in bytes of each complete blob. */
@@ -53,9 +54,9 @@ export class ContentStore {
   /** The blobs of which a damaged version has been set aside. */
   readonly #damaged = new Set<Digest>()
 
-  private constructor({ random, layers }: ContentComponents, directory: string) {
-    this.#random = random
-    this.#layers = layers
+  private constructor(components: ContentComponents, directory: string) {
+    this.#components = components
+    this.#layers = components.layers
     this.#reserve = new DiskReserve(directory)
     this.#blobsDirectory = `${directory}/blobs/sha256`
     this.#ingestDirectory = `${directory}/ingest`
@@ -68,7 +69,9 @@ export class ContentStore {
     { directory }: { readonly directory: string },
   ): Promise<ContentStore> {
     const store = new ContentStore(components, directory)
-    await ensureEmptyDirectory(store.#ingestDirectory)
+    await mkdir(store.#ingestDirectory, { recursive: true, mode: 0o700 })
+    for (const name of await readdir(store.#ingestDirectory))
+      await cleanUp(components, `${store.#ingestDirectory}/${name}`)
     await mkdir(store.#blobsDirectory, { recursive: true, mode: 0o700 })
     await mkdir(store.#downloadsDirectory, { recursive: true, mode: 0o700 })
     for (const name of await readdir(store.#blobsDirectory)) {
@@ -176,7 +179,7 @@ export class ContentStore {
    * @throws STORAGE_FULL
    */
   async stage(): Promise<StagedBlob> {
-    const name = Buffer.from(this.#random.bytes(TEMPORARY_NAME_BYTES)).toString('hex')
+    const name = Buffer.from(this.#components.random.bytes(TEMPORARY_NAME_BYTES)).toString('hex')
     const path = `${this.#ingestDirectory}/${name}`
     try {
       return new StagedBlob(path, await open(path, 'wx+', 0o600), this.#reserve)
@@ -265,7 +268,8 @@ export class ContentStore {
   /** Deletes a blob. Idempotent. */
   async delete(digest: Digest): Promise<void> {
     this.#sizes.delete(digest)
-    await rm(this.pathOf(digest), { force: true })
+    const path = this.pathOf(digest)
+    await cleanUp(this.#components, path, async () => this.#sizes.has(digest) || removeTree(path))
   }
 
   pathOf(digest: Digest): string {

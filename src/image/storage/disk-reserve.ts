@@ -4,6 +4,7 @@
  * most managers, the whole swarm stops.
  */
 import { bytesAboveReserve } from '../../host/disk-space.ts'
+import type { DiskSpace } from '../../host/reclaimer.ts'
 import { SwarmError } from '../../base/errors.ts'
 
 /** Maximum bytes written between free-space checks. This is smaller than the reserve. */
@@ -16,12 +17,13 @@ const CHECKS_MIN = 4
 
 /** Enforces the reserve on the filesystem that contains a directory. */
 export class DiskReserve {
-  readonly #directory: string
+  readonly #available: (neededBytes: number) => Promise<number>
   /** Bytes that may be written before the next check. */
   #credit = 0
 
-  constructor(directory: string) {
-    this.#directory = directory
+  /** With `diskSpace`, replaceable data makes way before a write is refused. */
+  constructor(directory: string, diskSpace?: DiskSpace) {
+    this.#available = (bytes) => diskSpace?.reclaim(bytes) ?? bytesAboveReserve(directory)
   }
 
   /**
@@ -29,7 +31,7 @@ export class DiskReserve {
    * @throws STORAGE_FULL
    */
   async assertFits(bytes: number): Promise<void> {
-    const free = await bytesAboveReserve(this.#directory)
+    const free = await this.#available(bytes)
     if (free < bytes)
       throw diskFull(`${mebibytes(bytes)} more are needed, ${mebibytes(free)} are free`)
   }
@@ -41,7 +43,7 @@ export class DiskReserve {
   async consume(bytes: number): Promise<void> {
     this.#credit -= bytes
     if (this.#credit >= 0) return
-    const free = await bytesAboveReserve(this.#directory)
+    const free = await this.#available(bytes)
     if (free < bytes) throw diskFull('no space is left for images')
     this.#credit = Math.min(CHECK_INTERVAL_BYTES, Math.floor(free / CHECKS_MIN))
   }

@@ -9,12 +9,13 @@
  * target.
  */
 import type { Dirent, Stats } from 'node:fs'
-import { lstat, readdir, rm } from 'node:fs/promises'
+import { lstat, readdir } from 'node:fs/promises'
 import { SwarmError, ignoreErrno } from '../../base/errors.ts'
 import { runCommand } from '../../host/run-command.ts'
 import type { LayerCopier } from '../interfaces.ts'
 import { abortError } from '../single-flight.ts'
 import { OPAQUE_NAME, WHITEOUT_PREFIX } from '../../formats/tar/whiteout-names.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 /** Timeout for copying one layer, enough for 16 GiB on a slow single-board computer. */
 const COPY_TIMEOUT_MS = 60 * 60_000
@@ -100,7 +101,7 @@ class LayerMerge {
   }
 
   #remove(path: string): Promise<void> {
-    return rm(joinPath(this.#context.target, path), { recursive: true, force: true })
+    return removeTree(joinPath(this.#context.target, path))
   }
 }
 

@@ -37,6 +37,7 @@ import type { LayerSource, UnpackLimits } from '../unpack/layer-unpacker.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { tryParseJson } from '../../base/json.ts'
 import type { BaseComponents } from '../../base/components.ts'
+import { cleanUp, discardTree, type CleanUpComponents } from '../../host/clean-ups.ts'
 
 const MARKER_NAME = 'layer.json'
 /**
@@ -68,9 +69,11 @@ const markerSchema = z.object({
 })
 type Marker = z.infer<typeof markerSchema>
 
+type Components = BaseComponents & CleanUpComponents
+
 /** The unpacked layers of this node. */
 export class LayerStore {
-  readonly #components: BaseComponents
+  readonly #components: Components
   readonly #directory: string
   readonly #limits: UnpackLimits
   readonly #unpacks = new SingleFlight<void>()
@@ -87,7 +90,7 @@ export class LayerStore {
   /** Recently read indexed layers, least recently used first. */
   readonly #cache = new BoundedMap<Digest, Promise<StoredLayer>>(CACHED_LAYERS_MAX)
 
-  private constructor(components: BaseComponents, directory: string, limits: UnpackLimits) {
+  private constructor(components: Components, directory: string, limits: UnpackLimits) {
     this.#components = components
     this.#directory = `${directory}/layers`
     this.#limits = limits
@@ -95,7 +98,7 @@ export class LayerStore {
 
   /** Opens the store and deletes incomplete layers. */
   static async open(
-    components: BaseComponents,
+    components: Components,
     options: { readonly directory: string; readonly limits: UnpackLimits },
   ): Promise<LayerStore> {
     const store = new LayerStore(components, options.directory, options.limits)
@@ -239,14 +242,14 @@ export class LayerStore {
     } catch (error) {
       throw asStorageError(`layer ${source.diffId}`, error)
     } finally {
-      await rm(temporary, { recursive: true, force: true })
+      await cleanUp(this.#components, temporary)
     }
   }
 
   /** Deletes a layer. Idempotent. */
   async delete(diffId: Digest): Promise<void> {
     this.#forget(diffId)
-    await rm(this.#pathOf(diffId) + DAMAGED_SUFFIX, { recursive: true, force: true })
+    await discardTree(this.#components, this.#pathOf(diffId) + DAMAGED_SUFFIX)
     const trash = `${this.#directory}/old-${this.#temporaryName()}`
     try {
       await rename(this.#pathOf(diffId), trash)
@@ -254,7 +257,7 @@ export class LayerStore {
       if (hasErrno(error, 'ENOENT')) return
       throw asStorageError(`layer ${diffId}`, error)
     }
-    await rm(trash, { recursive: true, force: true })
+    await cleanUp(this.#components, trash)
   }
 
   /** Stops all unpacking and checking. */
@@ -270,7 +273,12 @@ export class LayerStore {
       if (!existsSync(this.#pathOf(diffId))) this.#damaged.add(diffId)
     } else if (!isDigest(diffId) || !(await this.#maybeLoad(diffId))) {
       this.#components.log.info({ layer: name }, 'incomplete layer deleted')
-      await rm(path, { recursive: true, force: true })
+      // By the time of a retry, the layer may have been unpacked again.
+      await cleanUp(
+        this.#components,
+        path,
+        async () => this.#markers.has(diffId) || discardTree(this.#components, path),
+      )
     }
   }
 
@@ -357,7 +365,7 @@ export class LayerStore {
     } catch (error) {
       throw asStorageError(`layer ${source.diffId}`, error)
     } finally {
-      await rm(directory, { recursive: true, force: true })
+      await cleanUp(this.#components, directory)
     }
   }
 

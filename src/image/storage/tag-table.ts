@@ -11,6 +11,9 @@
  * they cannot be told apart from images that lost their name, so all untagged images count as
  * nameless.
  *
+ * `sources` marks the images that a channel or a registry can supply again. Any other image with an
+ * assigned name may be a user's only copy.
+ *
  * `served` lists the images that other container engines pushed to or pulled from this node
  * (`endpoint/`). Those engines request layers by compressed digest, and a compressed blob cannot be
  * reproduced from unpacked files.
@@ -47,11 +50,17 @@ export interface Tag extends TagTarget {
   readonly taggedAt?: string | undefined
 }
 
+const SOURCES = ['channel', 'registry'] as const
+
+export type ImageSource = (typeof SOURCES)[number]
+
 /** The changes applied by one write. */
 interface TagChange {
   readonly addImages?: readonly Digest[]
   /** The subset of `addImages` that was loaded without a name. */
   readonly addNameless?: readonly Digest[]
+  /** Undefined removes an image's mark. */
+  readonly setSources?: ReadonlyMap<Digest, ImageSource | undefined>
   /** Local images that other engines have pulled or pushed. */
   readonly addServed?: readonly Digest[]
   /** Canonical names whose repositories become local. */
@@ -75,6 +84,7 @@ const fileSchema = z.object({
   images: z.array(digestSchema),
   nameless: z.array(digestSchema).optional(),
   served: z.array(digestSchema).optional(),
+  sources: z.array(z.tuple([digestSchema, z.enum(SOURCES)])).optional(),
   local: z.array(z.string()).optional(),
   hasLostNames: z.boolean().optional(),
   tags: z.record(
@@ -95,6 +105,7 @@ export class TagTable {
   #images: ReadonlySet<Digest>
   #nameless: ReadonlySet<Digest>
   #served: ReadonlySet<Digest>
+  #sources: ReadonlyMap<Digest, ImageSource>
   #local: ReadonlySet<string>
   #tags: ReadonlyMap<string, Tag>
   #hasLostNames: boolean
@@ -105,6 +116,7 @@ export class TagTable {
     this.#directory = directory
     this.#images = new Set(file.images)
     this.#served = new Set(file.served)
+    this.#sources = new Map(file.sources)
     this.#hasLostNames = file.hasLostNames ?? false
     this.#tags = new Map(Object.entries(file.tags))
     const assigned = [...this.#tags].filter(([, tag]) => !tag.isLearned).map(([name]) => name)
@@ -186,6 +198,15 @@ export class TagTable {
     return [...this.#tags.values()].some((tag) => tag.digest === digest && !tag.isLearned)
   }
 
+  sourceOf(digest: Digest): ImageSource | undefined {
+    return this.#sources.get(digest)
+  }
+
+  /** Whether a user has loaded, built, pushed or tagged the image here. */
+  isUserImage(digest: Digest): boolean {
+    return !this.#sources.has(digest) && this.isLoadedLocally(digest)
+  }
+
   /** Whether other engines know the image and may request its compressed layers. */
   isServed(digest: Digest): boolean {
     return this.#served.has(digest)
@@ -208,6 +229,9 @@ export class TagTable {
       nameless.delete(digest)
       served.delete(digest)
     }
+    const sources = [...new Map([...this.#sources, ...(change.setSources ?? [])])].filter(
+      (entry): entry is [Digest, ImageSource] => images.has(entry[0]) && entry[1] !== undefined,
+    )
     const allLocal = new Set([...this.#local, ...hubRepositories(change.addLocal ?? [])])
     const local = [...allLocal].slice(0, LOCAL_MAX)
     const tags = new Map(this.#tags)
@@ -220,6 +244,7 @@ export class TagTable {
       images: [...images],
       nameless: [...nameless],
       served: [...served],
+      sources,
       local,
       ...(hasLostNames && { hasLostNames }),
       tags: Object.fromEntries(tags),
@@ -228,6 +253,7 @@ export class TagTable {
     this.#images = images
     this.#nameless = nameless
     this.#served = served
+    this.#sources = new Map(sources)
     this.#local = new Set(local)
     this.#tags = tags
     this.#hasLostNames = hasLostNames

@@ -7,6 +7,7 @@ import type { Connection } from '@libp2p/interface'
 import type { Clock } from '../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { errorText, isSwarmError, SwarmError } from '../../base/errors.ts'
+import { ipOf } from '../addresses.ts'
 import type { Host } from '../transport/host.ts'
 import { JoinExchange } from './join-exchange.ts'
 import { JOIN_MESSAGE_BYTES_MAX } from './join-message.ts'
@@ -26,8 +27,8 @@ const INQUIRY_TIMEOUT_MS = 5_000
  */
 const INQUIRIES_MAX = 4
 
-/** Answers an inquiry from `nodeId`, which the mesh does not know as a member. */
-export type InquiryHandler = (body: unknown, nodeId: string) => Promise<unknown>
+/** Answers an inquiry from `nodeId`, which need not be a member. */
+export type InquiryHandler = (body: unknown, nodeId: string, address?: string) => Promise<unknown>
 
 /** The body of an inquiry and the signal that aborts it. */
 export interface Inquiry {
@@ -57,7 +58,8 @@ export class InquiryServer {
       const { signal } = timeout
       const { body } = expectType(await exchange.receive(signal), 'inquiry')
       const { nodeId } = callerIdentity(connection)
-      const result = await rejectOnAbort(signal, this.#handler(body, nodeId))
+      const address = ipOf(connection.remoteAddr.toString())
+      const result = await rejectOnAbort(signal, this.#handler(body, nodeId, address))
       await exchange.send({ type: 'finding', body: result })
       await exchange.close(signal)
     } catch (error) {

@@ -10,7 +10,10 @@ import { BoundedMap } from '../../base/bounded-map.ts'
 const INCARNATIONS_MAX = 4
 
 /** How long a duplicate identity is reported after it was last observed. */
-export const DUPLICATE_REPORT_MS = 10 * 60_000
+export const DUPLICATE_REPORT_MS = 2 * 60_000
+
+/** Stands for the address of a machine that is reached through another member. */
+export const UNKNOWN_ADDRESS = 'an unknown address'
 
 /** Tracks the incarnations seen on one link. */
 export class DuplicateDetector {
@@ -22,7 +25,7 @@ export class DuplicateDetector {
 
   /** Records a ping response. Returns true if it newly reveals a duplicate identity. */
   record(incarnation: string, address: string | undefined, nowMs: number): boolean {
-    const location = address ?? this.#addresses.get(incarnation) ?? 'an unknown address'
+    const location = address ?? this.#addresses.get(incarnation) ?? UNKNOWN_ADDRESS
     const hasReappeared = this.#addresses.has(incarnation) && incarnation !== this.#lastIncarnation
     this.#lastIncarnation = incarnation
     this.#addresses.set(incarnation, location)

@@ -135,6 +135,8 @@ export class DnsService {
     this.#closed = true
     this.#syncTimer?.cancel()
     for (const unsubscribe of this.#unsubscribes) unsubscribe?.()
+    // The keeper needs the changes that were still being collected.
+    if (this.#syncTimer !== undefined && !permanently) await this.#names.refresh()
     const address = this.#address
     await this.listen(undefined)
     if (permanently) this.#closeKeeperSockets(address)

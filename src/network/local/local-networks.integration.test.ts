@@ -16,7 +16,7 @@ import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
 import type { Native } from '../../host/addon.ts'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
-import { listenInNetns, netnsHost } from '../testing/netns-sockets.ts'
+import { listenInNetns, netnsHost, serverSegmentSize } from '../testing/netns-sockets.ts'
 import { EXIT_NODE } from '../testing/vpn.ts'
 import { NodeLocalNetworks } from './local-networks.ts'
 import { LocalNames } from './names.ts'
@@ -257,6 +257,26 @@ kernelTest('IPv6, several subnets and driver options take effect', async (t, san
     t.deepEqual(networks.problems().toSorted(), unserved)
   }
   t.notRegex(run('ip link; nft list ruleset; ip rule; ip -6 rule'), /skn|skc|skein|proto 83|fwmark/)
+})
+
+kernelTest('TCP fits an uplink that has come up after the container', async (t, sandbox) => {
+  const { native, netns: host, run } = sandbox
+  const directory = mkdtempSync(join(tmpdir(), 'skein-local-'))
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  const networks = await NodeLocalNetworks.open(...buildOpenArguments(directory, host, native))
+  const id = 'a'.repeat(64)
+  try {
+    const endpoints = [{ network: networks.find('bridge')?.id ?? '', aliases: [] }]
+    const { namespace } = await networks.attach({ id, name: 'early', endpoints, ports: [] })
+    const server = await sandbox.addNetns()
+    run(`ip link add eth0 type veth peer name eth0 netns ${server}`)
+    run('ip addr add 192.0.2.1/24 dev eth0; ip link set eth0 mtu 1300 up')
+    run('ip addr add 192.0.2.2/24 dev eth0; ip link set eth0 up', server)
+    t.true((await serverSegmentSize(namespace, server, '192.0.2.2')) <= 1260)
+  } finally {
+    await networks.close()
+    await NodeLocalNetworks.purge(...buildOpenArguments(directory, host, native))
+  }
 })
 
 function buildOpenArguments(

@@ -17,7 +17,13 @@
 import type { IpFamily } from '../../base/ip-block.ts'
 import type { LocalNetwork } from './local-network.ts'
 import { redirectChain } from '../dns/port-redirect.ts'
-import { countRules, rulesDigest, tableScript, type TableRules } from '../nft/table-rules.ts'
+import {
+  CLAMP_MSS,
+  countRules,
+  rulesDigest,
+  tableScript,
+  type TableRules,
+} from '../nft/table-rules.ts'
 import { subnetsOf } from './addresses.ts'
 import { bridgeSettings } from './bridge-options.ts'
 
@@ -92,6 +98,7 @@ function forwardRules(family: IpFamily, networks: readonly BridgedNetwork[]): st
   const unprotected = networks.filter((network) => bridgeSettings(network).isUnprotected[family])
   return [
     `iifname != ${BRIDGES} oifname != ${BRIDGES} accept`,
+    `oifname != ${BRIDGES} ${CLAMP_MSS}`,
     'ct state established,related accept',
     ...networks.map((network) => {
       const verdict = bridgeSettings(network).allowsPeers ? 'accept' : 'goto refuse'

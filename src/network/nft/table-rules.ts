@@ -53,6 +53,12 @@ export interface TypedRules<Name extends string> extends TableRules {
   readonly script: (elements: (set: Name) => string) => string
 }
 
+/**
+ * Limits TCP segments to the current MTU of their route. A container keeps the MTU that it started
+ * with, which is too large if the uplink came up later or has changed.
+ */
+export const CLAMP_MSS = 'tcp flags syn tcp option maxseg size set rt mtu'
+
 /** Builds a table's rules from its sets and the text of its chains, which has one rule per line. */
 export function buildTypedRules<Name extends string>(
   table: ManagedTable,

@@ -52,7 +52,7 @@
  */
 import { LOCAL_BRIDGE_PREFIX, type KernelNames } from '../../host/kernel-names.ts'
 import { DNS_PORT, redirectChain } from '../dns/port-redirect.ts'
-import { buildTypedRules, type TypedRules } from '../nft/table-rules.ts'
+import { CLAMP_MSS, buildTypedRules, type TypedRules } from '../nft/table-rules.ts'
 import { DATA_PLANE_SETS, type IpFamily, type SetName } from './plane-elements.ts'
 
 /**
@@ -200,6 +200,7 @@ function buildChains(names: KernelNames, syntax: FamilySyntax): string {
   chain forwarded {
     type filter hook forward priority ${FIRST_PRIORITY}; policy accept;
     iifname { "${bridge}", "${vxlan}" } meta mark @returns meta mark set 0
+    iifname "${bridge}" oifname != "${bridge}" ${CLAMP_MSS}
     ${TO_TUNNEL} ${ip} daddr @nodes goto to_tunnel
   }
   chain unserved {

@@ -18,6 +18,7 @@ import { netnsHost } from '../testing/netns-sockets.ts'
 import { chooseDriver, probeCapabilities } from './capabilities.ts'
 import { toIpv6Address } from '../../store/ipv6.ts'
 import { kernelNames, taskMac } from '../../host/kernel-names.ts'
+import { serverSegmentSize } from '../testing/netns-sockets.ts'
 import { DataPlane } from './plane.ts'
 import { CLIENT_ADDRESS, Overlay, type OverlayNode } from './testing/overlay.ts'
 
@@ -478,6 +479,16 @@ kernelTest(
     t.deepEqual(counted, ['0', '0', '1'])
   },
 )
+
+kernelTest('TCP fits an uplink whose MTU has shrunk since the task started', async (t, sandbox) => {
+  await using overlay = await Overlay.create(sandbox, 1)
+  const node = at(overlay.nodes, 0)
+  await overlay.apply()
+  const task = await overlay.task('a1', node, [])
+  await overlay.apply()
+  overlay.run(node.netns, 'ip link set eth0 mtu 1300')
+  t.true((await serverSegmentSize(task.netns, overlay.client, CLIENT_ADDRESS)) <= 1260)
+})
 
 kernelTest('a new task causes no check, but a change to the bridge does', async (t, sandbox) => {
   await using overlay = await Overlay.create(sandbox, 1)

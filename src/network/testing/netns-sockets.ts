@@ -3,10 +3,11 @@
  * namespace that it was created in, so this thread enters the namespace just for the `socket(2)`
  * call and then hands the descriptor to Node.
  */
+import { execFileSync } from 'node:child_process'
 import type { Socket as DatagramSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { closeSync, openSync } from 'node:fs'
-import { Socket, type Server } from 'node:net'
+import { Socket, createServer, type Server } from 'node:net'
 import { promisify } from 'node:util'
 import koffi from 'koffi'
 import type { TestHost } from './conformance-peers.ts'
@@ -200,4 +201,21 @@ function socketAddress(host: string, port: number): Uint8Array {
 function checkResult(call: string, result: number): number {
   if (result < 0) throw new Error(`${call}: errno ${koffi.errno()}`)
   return result
+}
+
+/** Connects two namespaces, and returns the largest TCP segment that the server would send. */
+export async function serverSegmentSize(
+  from: string,
+  to: string,
+  address: string,
+): Promise<number> {
+  await using server = createServer()
+  await listenInNetns(server, to, 9100)
+  const [socket] = await Promise.all([
+    netnsHost(from, '0.0.0.0').connect(9100, address),
+    once(server, 'connection').then(([accepted]) => (accepted as Socket).resume()),
+  ])
+  const report = execFileSync('nsenter', [`--net=${to}`, 'ss', '-Hti', 'sport = 9100'])
+  socket.destroy()
+  return Number(/\bmss:(\d+)/.exec(String(report))?.[1])
 }

@@ -9,7 +9,7 @@
  */
 import { kernelNames } from '../../host/kernel-names.ts'
 import { toIpv6Range } from '../../store/ipv6.ts'
-import { countRules, rulesDigest, tableScript } from '../nft/table-rules.ts'
+import { CLAMP_MSS, countRules, rulesDigest, tableScript } from '../nft/table-rules.ts'
 import type { ManagedTable, TableRules } from '../nft/table-rules.ts'
 import type { DataPlanePeer } from '../plane/desired-peers.ts'
 import type { DesiredDataPlane } from '../plane/desired-plane.ts'
@@ -53,7 +53,7 @@ export function wireguardRules(
   }
   chain segments {
     type filter hook postrouting priority mangle; policy accept;
-    oifname "${inWireguard}" tcp flags syn tcp option maxseg size set rt mtu
+    oifname "${inWireguard}" ${CLAMP_MSS}
   }
 `
   const rules = {

@@ -3,6 +3,8 @@
  * - The swarm requires the images of all services, of their previous specs (for rollback), and of
  *   all unfinished tasks. A possibly stale replica is never used, because pruning from an old list
  *   could remove the only copy of an image that a new service needs.
+ * - Managers also require the images of the stacks' rollback points, and of the version that each
+ *   channel has applied, on which its next delta builds.
  * - A worker requires the images of its unfinished tasks and the copies assigned to it
  *   (`store/tables/image-copies.ts`), and may not fetch any others. Older releases do not send
  *   their store index and could be denied an image they need, so workers may fetch anything while
@@ -155,7 +157,18 @@ export function requiredImages(
   for (const { spec, lateSince } of tasks) {
     if (lateSince !== undefined) references.add(spec.ContainerSpec.Image)
   }
-  return new Set([...references, ...unfinishedTaskImages([...tasks, ...ownTasks])])
+  const ofStacks = node?.spec.Role === 'worker' ? [] : stackImages(store)
+  return new Set([...references, ...ofStacks, ...unfinishedTaskImages([...tasks, ...ownTasks])])
+}
+
+function stackImages(store: Pick<StoreView, 'list'>): readonly string[] {
+  const followed = new Set(store.list('channels').map(({ spec }) => spec.Name))
+  const bundles = store.list('bundles').filter(({ name }) => followed.has(name))
+  const records = [...bundles, ...bundles.flatMap(({ previous }) => previous ?? [])]
+  return [
+    ...records.flatMap(({ images }) => images.map((digest) => `image@${digest}`)),
+    ...store.list('deploymentData').flatMap(({ images = [] }) => images),
+  ]
 }
 
 /** Returns the image references of the tasks that are running or may run again. */

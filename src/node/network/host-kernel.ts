@@ -200,14 +200,11 @@ export class HostKernel {
       await watchSimple()
       firewall?.onNeedsChanged()
     }
-    const simple: BridgeTaskNetworks = new BridgeTaskNetworks(
-      { log },
-      {
-        nodeId: () => swarm.nodeId(),
-        addressPools: () => swarm.addressPools(),
-        enableForwarding,
-      },
-    )
+    const simple: BridgeTaskNetworks = new BridgeTaskNetworks(components, {
+      nodeId: () => swarm.nodeId(),
+      addressPools: () => swarm.addressPools(),
+      enableForwarding,
+    })
     const dependencies = {
       ...(await selectDriver(load, options)),
       settings,

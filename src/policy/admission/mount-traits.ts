@@ -10,7 +10,7 @@ const SEPARATE_TYPES = /^(?:tmpfs|nfs4?|cifs|smb3|ceph)$/
 const DISK_TYPES = /^(?:ext[234]|xfs|btrfs|f2fs|vfat|exfat|ntfs3?|iso9660|squashfs|erofs)$/
 
 /** With one of these options, mount(8) ignores the type and treats `device` as a directory. */
-const BIND_OPTION = /(?:^|,)\W*(?:r?bind|move)\b/
+const BIND_OPTION = /(?:^|,)[^\w,]*(?:r?bind|move)\b/
 
 /** `prefix` is the field that lists the mounts. */
 export function mountTraits(mounts: readonly MountSpec[], prefix: string): Trait[] {

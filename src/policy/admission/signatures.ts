@@ -124,7 +124,7 @@ function tagOf({ tag, digest }: ImageReference): string | undefined {
 function pinnedName({ name, tag, digest, reference = name }: NamedImage): string {
   return reference.includes('@')
     ? reference
-    : `${reference.replace(/:[^/]+$/, '')}:${tag}@${digest}`
+    : `${reference.replace(/:[^/:]+$/, '')}:${tag}@${digest}`
 }
 
 async function loadTuf(store: SignatureSources['store']): Promise<typeof Tuf | undefined> {

@@ -127,7 +127,7 @@ export class AddedRuntime {
   }
 
   async #probe(): Promise<void> {
-    const { random, dataDirectory, remove } = this.#components
+    const { dataDirectory, remove } = this.#components
     const { name } = this.definition
     try {
       const { executor, probeProgram, problem } = await this.#open()
@@ -142,7 +142,12 @@ export class AddedRuntime {
         remove,
         enforcedLimits: executor.enforcedLimits,
       }
-      await runProbe(probed, random, join(dataDirectory, PROBES_DIRECTORY, name), probeProgram)
+      await runProbe(
+        probed,
+        this.#components,
+        join(dataDirectory, PROBES_DIRECTORY, name),
+        probeProgram,
+      )
       const canReload = executor.capabilities.reload !== undefined
       this.#setReport({ name, state: 'ready', isolation: executor.isolation, canReload })
     } catch (error) {

@@ -90,7 +90,7 @@ export class Remapping {
   }
 
   async #runTestTask(): Promise<IdMapping> {
-    const { random, builtin, probeDirectory } = this.#components
+    const { builtin, probeDirectory } = this.#components
     const executor = builtin()
     try {
       if (this.#problem === OLD_KERNEL) throw new SwarmError('UNAVAILABLE', OLD_KERNEL)
@@ -105,7 +105,7 @@ export class Remapping {
         wait: (directory, options) => executor.wait(directory, options),
         remove: (directory) => executor.remove(directory),
       }
-      await runProbe(remapped, random, probeDirectory)
+      await runProbe(remapped, this.#components, probeDirectory)
       this.#setProblem(undefined)
       return idMapping
     } catch (error) {

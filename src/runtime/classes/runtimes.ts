@@ -38,6 +38,7 @@ import { CdiDevices } from './cdi-devices.ts'
 import { Remapping } from './remapping.ts'
 import { WASM, type RuntimeDefinition, type RuntimeOptions } from './runtime-definition.ts'
 import type { BaseComponents } from '../../base/components.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 export interface RuntimesComponents extends BaseComponents {
   readonly dataDirectory: string
@@ -280,7 +281,7 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
       // A runtime may have further directories, named NAME+PURPOSE.
       if (exceptions.includes(name.replace(/\+.*/, ''))) continue
       await removeProbes(this, join(root, name))
-      await rm(join(root, name), { recursive: true, force: true })
+      await removeTree(join(root, name))
     }
   }
 

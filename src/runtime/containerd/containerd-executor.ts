@@ -9,7 +9,7 @@
  * ```
  */
 import { existsSync } from 'node:fs'
-import { rm, writeFile } from 'node:fs/promises'
+import { writeFile } from 'node:fs/promises'
 import { deadline } from '../../base/deadline.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { signalNumber } from '../../formats/signals.ts'
@@ -44,6 +44,7 @@ import { ContainerdOperations, type OperationsComponents } from './containerd-op
 import { OutputRelay } from './output-relay.ts'
 import { TaskWatch } from './task-watch.ts'
 import { SIGKILL } from '../shared/stop-process.ts'
+import { discardTree } from '../../host/clean-ups.ts'
 
 const KILL: StopRequest = { signalName: 'SIGKILL', graceMs: 0 }
 
@@ -196,7 +197,7 @@ class ContainerdExecutor implements Executor {
     if (!existsSync(directory)) return
     await this.stop(directory, KILL)
     await this.release(directory)
-    await rm(directory, { recursive: true, force: true })
+    await discardTree(this.#components.bundles.components, directory)
   }
 
   dispose(): Promise<void> {

@@ -164,6 +164,8 @@ function containerAccess(client: ContainerdClient, host: ContainerAccess): Conta
     ...host,
     resize: (files, _pid, size) => resizeThroughShim(client, files, size),
     async setFrozen(files, pid, isFrozen) {
+      // The shim does not notice a thaw by the keeper, and can only resume a frozen container.
+      if ((await client.state(files))?.status === 'paused') await host.setFrozen(files, pid, true)
       if ((await host.isFrozen(files, pid)) === isFrozen) return
       try {
         await client.callTask(isFrozen ? 'Pause' : 'Resume', files)
@@ -187,6 +189,8 @@ function sandboxAccess(client: ContainerdClient): ContainerAccess {
       if ((await isFrozen(files)) !== frozen)
         await client.callTask(frozen ? 'Pause' : 'Resume', files)
     },
+    // Only the shim can resume a sandbox.
+    howToThaw: () => Promise.resolve(undefined),
     // Only used to look up users, so the root without its mounts will do.
     root: ({ directory }) => Promise.resolve(join(directory, 'rootfs')),
     // The API can signal a check, but not its children.

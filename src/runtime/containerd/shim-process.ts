@@ -1,6 +1,6 @@
 /** A further process in a task, which the task's shim starts and connects to FIFOs. */
 import { closeSync, constants, globSync, openSync } from 'node:fs'
-import { mkdir, rm } from 'node:fs/promises'
+import { mkdir } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { join } from 'node:path'
 import { SwarmError, errorText, hasErrno } from '../../base/errors.ts'
@@ -12,6 +12,7 @@ import { UNREACHABLE, hasCode, tolerating } from './call-status.ts'
 import type { ContainerdClient, ProcessName } from './client.ts'
 import { createFifos, openReader, openWriter, type StreamOptions } from './fifos.ts'
 import { ociDocument } from './messages.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 /** The errors of a call about a process that has ended, perhaps together with its task. */
 const GONE = ['NOT_FOUND', 'FAILED_PRECONDITION', ...UNREACHABLE] as const
@@ -79,12 +80,12 @@ export class ShimProcess {
   /** Frees what the shim keeps for a process that has exited. */
   async delete(): Promise<void> {
     await tolerating(GONE, this.#client.callTask('DeleteProcess', this.#name))
-    await rm(await this.#fifoDirectory(), { recursive: true, force: true })
+    await removeTree(await this.#fifoDirectory())
   }
 
   async #openStreams(options: StreamOptions): Promise<object> {
     const directory = await this.#fifoDirectory()
-    await rm(directory, { recursive: true, force: true })
+    await removeTree(directory)
     await mkdir(directory, { mode: 0o700 })
     const paths = await createFifos(directory, options)
     this.stdout = openReader(paths.stdout)

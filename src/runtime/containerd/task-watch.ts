@@ -79,7 +79,7 @@ export class TaskWatch {
     await writeFileDurably(files.exit, Buffer.from(String(result.value ?? ''))).catch(
       ignoreErrno('ENOSPC', 'EDQUOT', 'ENOENT'),
     )
-    return { exitCode: result.value, outOfMemory: files.hasRunOutOfMemory() }
+    return files.describeExit(result.value)
   }
 
   /** Returns undefined if the task has ended and nothing remembers how. */

@@ -15,7 +15,7 @@ import { isSlice, scopeCgroup, sliceCgroup, sliceOf } from '../shared/task-scope
 import { CGROUP_ROOT } from '../../host/mount-table.ts'
 
 /** Parent cgroup of containers that have no systemd scope. */
-const DEFAULT_PARENT = '/skein'
+export const DEFAULT_PARENT = '/skein'
 /** The file in a container's directory that lists the directories to remove, one per line. */
 const RECORD_FILE = 'cgroup-parents'
 

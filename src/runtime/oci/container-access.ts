@@ -7,7 +7,8 @@ import type { Clock } from '../../base/clock.ts'
 import { signalProcess, type ProcessIdentity } from '../../host/process-identity.ts'
 import type { Capabilities } from '../capabilities.ts'
 import type { TaskPlan } from '../executor.ts'
-import { isFrozen, setFrozen } from '../operations/freezer.ts'
+import type { Thaw } from '../../host/keeper/keeper.ts'
+import { howToThaw, isFrozen, setFrozen } from '../operations/freezer.ts'
 import type { TerminalSize } from '../operations/process-session.ts'
 import { resizeProcessTerminal } from '../operations/terminal.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
@@ -21,6 +22,7 @@ export interface ContainerAccess {
   signal(files: TaskFiles, init: ProcessIdentity, signal: number): boolean | Promise<boolean>
   isFrozen(files: TaskFiles, pid: number): Promise<boolean>
   setFrozen(files: TaskFiles, pid: number, isFrozen: boolean): Promise<void>
+  howToThaw(files: TaskFiles, pid: number): Promise<Thaw | undefined>
   /** Resizes the main process's terminal. */
   resize(files: TaskFiles, pid: number, size: TerminalSize): void | Promise<void>
   /** Returns the host path of the container's root, including its mounts. */
@@ -48,6 +50,7 @@ export function hostAccess(clock: Clock): ContainerAccess {
   return {
     signal: (_files, init, signal) => signalProcess(init, signal),
     isFrozen: ({ id }, pid) => isFrozen(pid, id),
+    howToThaw: ({ id }, pid) => howToThaw(pid, id),
     setFrozen: ({ id }, pid, frozen) => setFrozen(clock, { pid, id }, frozen),
     resize: (_files, pid, size) => resizeProcessTerminal(pid, size),
     root: (_files, pid) => Promise.resolve(`/proc/${pid}/root`),

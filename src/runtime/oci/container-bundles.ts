@@ -31,9 +31,10 @@ import { appArmorProfileOf, buildOciSpec, restrictedPathsOf } from './spec.ts'
 import type { OciSpec, SpecInputs } from './spec.ts'
 import { labelsOf, relabelModesOf, settingsOf } from './standalone-spec.ts'
 import { SubpathMounts } from './subpath-mounts.ts'
+import { type CleanUpComponents } from '../../host/clean-ups.ts'
 
 /** The host's facilities, as detected by `probe.ts`. */
-export interface BundleComponents {
+export interface BundleComponents extends CleanUpComponents {
   readonly roots: RootComponents
   readonly network: TaskNetworks
   readonly host: HostLimits
@@ -116,7 +117,7 @@ export class ContainerBundles implements SecurityCapability {
     await mounter.unmount(join(directory, 'rootfs'))
     await this.#subpaths.release(id)
     await removeMemoryFiles(directory)
-    await cleanUpAfterExit(directory)
+    await cleanUpAfterExit(directory, this.components)
   }
 
   get confinement(): Confinement {

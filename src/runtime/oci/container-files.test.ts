@@ -7,7 +7,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import { testPlan } from '../testing/test-plans.ts'
-import { replaceNameservers, writeContainerFiles } from './container-files.ts'
+import { replaceNameservers } from '../shared/resolver-file.ts'
+import { writeContainerFiles } from './container-files.ts'
 
 test('each stored value stays on its own line of hosts, hostname and resolv.conf', async (t) => {
   const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-files-'))

@@ -39,6 +39,7 @@ import { findTool } from '../../host/find-tool.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { containerState, liveState } from './runtime.ts'
 import { PROGRAM_ANNOTATION } from './security/compiled-filters.ts'
+import type { Limitation } from '../../store/tables/node-limitations.ts'
 import { requireCapability } from '../classes/runtimes.ts'
 
 const SUBNET = '10.213.41'
@@ -187,6 +188,18 @@ withContainers('probing reports why a host cannot network containers', async (t)
   const { executor, rejections } = await probeRuntimes({ ...components, network: broken }, options)
   t.is(executor, undefined)
   t.regex(rejections.join(), /cannot connect containers to a network: .*not a valid ifname/)
+})
+
+withContainers('NAT rules that cannot be loaded are a failure of the node', async (t) => {
+  const limitations = new Map<string, Limitation | undefined>()
+  const id = newIdentifier(systemRandom)
+  const options = { nodeId: () => id, addressPools: () => ['no range'] }
+  const broken = new BridgeTaskNetworks({ log, limitations }, options)
+  t.teardown(() => broken.dispose())
+  const networking = { cidr: '10.213.141.2/24', gateway: '10.213.141.1', nameservers: [] }
+  await broken.attach(id, { ...networking, bridge: bridgeName(id) })
+  await broken.detach(id)
+  t.regex(limitations.get('nat')?.message ?? '', /^containers cannot reach outside addresses/)
 })
 
 withContainers('a container has its hostname, working directory, user and files', async (t) => {

@@ -3,7 +3,7 @@
  * `process` section, with the overrides from the request.
  */
 import { readFileSync } from 'node:fs'
-import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { mkdir, mkdtemp, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { stripVTControlCharacters } from 'node:util'
 import { delay, type Clock } from '../../base/clock.ts'
@@ -23,6 +23,7 @@ import { runtimeJson, type HostLimits } from './host-limits.ts'
 import { runtimeCommand, type OciRuntime } from './runtime.ts'
 import type { OciSpec } from './spec.ts'
 import { resolveUser, readUserFiles } from '../shared/user.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 /** How often to look for the PID file of a process that is starting. */
 const START_POLL_MS = 5
@@ -66,7 +67,7 @@ export async function runInContainer(
     throw new SwarmError('RUNTIME_FAILED', `OCI runtime exec failed: ${reason}`)
   } finally {
     // Do not wait for the process to exit: it may outlive the daemon.
-    await rm(stateDirectory, { recursive: true, force: true })
+    await removeTree(stateDirectory)
   }
 }
 

@@ -10,7 +10,6 @@
  * SIGKILL may interrupt any step, so `prepare` first cleans up after any earlier attempt.
  */
 import { existsSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
@@ -42,6 +41,7 @@ import { OciOperations } from './oci-operations.ts'
 import { withSubmounts } from './submounts.ts'
 import { containerState, deleteContainer, liveState, type OciRuntime } from './runtime.ts'
 import { CompiledFilters } from './security/compiled-filters.ts'
+import { discardTree } from '../../host/clean-ups.ts'
 
 /** The executor's dependencies, as detected by `probe.ts`. */
 export interface OciComponents {
@@ -227,7 +227,7 @@ export class OciExecutor implements Executor {
     if (!existsSync(directory)) return
     await this.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
     await this.release(directory)
-    await rm(directory, { recursive: true, force: true })
+    await discardTree(this.bundles.components, directory)
   }
 
   dispose(): Promise<void> {

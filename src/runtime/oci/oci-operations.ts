@@ -121,6 +121,11 @@ export class OciOperations
     }
   }
 
+  async howToThaw(directory: string): ReturnType<PauseCapability['howToThaw']> {
+    const files = new TaskFiles(directory)
+    return this.#components.access.howToThaw(files, (await runningProcess(files)).pid)
+  }
+
   async isFrozen(directory: string): Promise<boolean> {
     const files = new TaskFiles(directory)
     const identity = await files.readProcess()

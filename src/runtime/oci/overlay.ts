@@ -5,7 +5,7 @@
  * layers are referenced through short symlinks relative to the task directory.
  */
 import { existsSync } from 'node:fs'
-import { mkdir, rename, rm, statfs, symlink } from 'node:fs/promises'
+import { mkdir, rename, statfs, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isSwarmError } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
@@ -15,6 +15,7 @@ import type { TaskPlan } from '../executor.ts'
 import { MOUNT_OPTIONS_BYTES_MAX, type Mounter } from '../../host/mount.ts'
 import { relabel } from './security/selinux.ts'
 import { isDiskFull } from '../../host/disk-space.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 /** `f_type` of overlayfs, NFS and FUSE (statfs(2)). */
 const NO_UPPER_TYPES: ReadonlySet<number> = new Set([0x79_4c_76_30, 0x69_69, 0x65_73_55_46])
@@ -105,7 +106,7 @@ async function tryOverlay(directory: string, mounter: Mounter): Promise<boolean>
     if (isSwarmError(error, 'RUNTIME_FAILED')) return false
     throw error
   } finally {
-    await rm(probeDirectory, { recursive: true, force: true })
+    await removeTree(probeDirectory)
   }
 }
 

@@ -33,6 +33,7 @@ import { seccompFilter, type SeccompFilter } from './security/seccomp.ts'
 import { NO_MODULE } from './security/selinux-policy.ts'
 import { ShOciMonitor } from './sh-oci-monitor.ts'
 import type { BaseComponents } from '../../base/components.ts'
+import { type CleanUpComponents } from '../../host/clean-ups.ts'
 
 /** Directory for runtime state. It is on tmpfs on every distribution. */
 export const RUNTIME_STATE_ROOT = '/run/skein'
@@ -40,7 +41,7 @@ export const RUNTIME_STATE_ROOT = '/run/skein'
 /** Label suffix for candidates that run unconfined because confined containers fail to start. */
 const UNCONFINED = ' without AppArmor and SELinux'
 
-export interface ProbeComponents extends BaseComponents {
+export interface ProbeComponents extends BaseComponents, CleanUpComponents {
   readonly network: TaskNetworks
   readonly copyLayers: LayerCopier
 }
@@ -142,7 +143,7 @@ async function probeCandidates(
       },
     )
     try {
-      await runProbe(executor, components.random, options.dataDirectory)
+      await runProbe(executor, components, options.dataDirectory)
       return { executor, rejections }
     } catch (error) {
       failures.set(candidate, formatProbeError(error))
@@ -211,12 +212,13 @@ export function candidateLabel({ runtime, monitor, isNested }: RuntimeCandidate)
 }
 
 async function createSharedComponents(
-  { network, copyLayers }: ProbeComponents,
+  { network, copyLayers, cleanUps }: ProbeComponents,
   dataDirectory: string,
 ): Promise<SharedComponents> {
   const mounter = await openMounter()
   return {
     network,
+    cleanUps,
     roots: { mounter, copyLayers, canOverlay: cachedOverlayCheck(dataDirectory, mounter) },
     host: readHostLimits(),
     cgroups: readCgroupInfo(),

@@ -137,6 +137,10 @@ async function usesHostKernel(
     // The pids cgroup of a sandbox counts the threads of its kernel.
     enforcedLimits: new Set(),
   }
-  await runProbe(probed, random, join(dataDirectory, PROBES_DIRECTORY, `${definition.name}+kernel`))
+  await runProbe(
+    probed,
+    { random },
+    join(dataDirectory, PROBES_DIRECTORY, `${definition.name}+kernel`),
+  )
   return isInRoot
 }

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { delay, type Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
+import type { Thaw } from '../../host/keeper/keeper.ts'
 import { findCgroups } from './cgroup.ts'
 
 /** How long to wait for a process that the kernel cannot freeze immediately. */
@@ -38,6 +39,11 @@ async function findFreezer(pid: number, id: string): Promise<Freezer | undefined
 /** Returns the file that says whether the container is frozen, if it has a freezer. */
 export async function freezerStatusPath(pid: number, id: string): Promise<string | undefined> {
   return (await findFreezer(pid, id))?.status.file
+}
+
+export async function howToThaw(pid: number, id: string): Promise<Thaw | undefined> {
+  const freezer = await findFreezer(pid, id)
+  return freezer && ['write', freezer.file, freezer.values.thawed]
 }
 
 /** Whether container `id`, whose init process is `pid`, is frozen. */

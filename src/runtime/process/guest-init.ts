@@ -8,8 +8,9 @@
  * its own, because it is killed together with its proot process.
  */
 import { constants } from 'node:fs'
-import { copyFile, mkdir, rm, writeFile } from 'node:fs/promises'
+import { copyFile, mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 /** The directory inside the root that holds busybox and the script. */
 const DIRECTORY = '/.skein'
@@ -65,7 +66,7 @@ exit $code
 /** Installs the script and the host's statically linked `busybox` in `root`. */
 export async function writeGuestInit(root: string, busybox: string): Promise<void> {
   const directory = join(root, DIRECTORY)
-  await rm(directory, { recursive: true, force: true })
+  await removeTree(directory)
   await mkdir(directory)
   await copyFile(busybox, join(directory, 'busybox'), constants.COPYFILE_FICLONE)
   await writeFile(join(directory, 'init'), SCRIPT, { mode: 0o644 })

@@ -17,7 +17,8 @@ import { runTool, toolEnvironment } from '../../host/run-command.ts'
 import type { TaskMount } from '../shared/mounts.ts'
 import { openMountSource } from '../shared/volumes.ts'
 import { joinNamespaces, type MountingMode } from './launch-script.ts'
-import { RESOLVER_FILE, findResolverFile, makeDirectoryInRoot, makeReadable } from './root-files.ts'
+import { RESOLVER_FILE } from '../shared/resolver-file.ts'
+import { findResolverFile, makeDirectoryInRoot, makeReadable } from './root-files.ts'
 
 const HOLDER_SCRIPT = 'mount -t overlay overlay -o "$1" rootfs && echo mounted && read -r nothing'
 const UNSHARE_ARGS: Readonly<Record<MountingMode, readonly string[]>> = {
@@ -94,11 +95,12 @@ export class MountedRoot implements Disposable {
     })
   }
 
-  /** Mounts the host's `/proc`, `/sys` and `/dev`, and its `resolv.conf` if the image has one. */
-  async mountSystem(): Promise<void> {
+  /** Mounts the host's `/proc`, `/sys` and `/dev`, and `resolv.conf` if the image has one. */
+  async mountSystem(resolverPath: string): Promise<void> {
     for (const path of ['/proc', '/sys', '/dev']) await this.mount(hostBindMount(path))
     await using resolver = await findResolverFile(this.path)
-    if (resolver !== undefined) await this.mount(hostBindMount(RESOLVER_FILE))
+    if (resolver !== undefined)
+      await this.mount({ ...hostBindMount(RESOLVER_FILE), source: resolverPath })
   }
 
   /**

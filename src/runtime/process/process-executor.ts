@@ -10,7 +10,7 @@
  * earlier daemon started. An image's command never runs on the host's file system.
  */
 import { existsSync } from 'node:fs'
-import { chmod, mkdir, rm, symlink, writeFile } from 'node:fs/promises'
+import { chmod, mkdir, symlink, writeFile } from 'node:fs/promises'
 import { isAbsolute, join } from 'node:path'
 import { assert } from '../../base/assert.ts'
 import { delay, type Clock } from '../../base/clock.ts'
@@ -55,13 +55,15 @@ import type { EntryTools, MountingMode, ProcessMode } from './launch-script.ts'
 import { findFreeLoopbackPort } from './loopback-ports.ts'
 import { MountedRoot } from './mounted-root.ts'
 import { ProcessOperations } from './process-operations.ts'
+import { RESOLVER_FILE, writeResolverFile } from '../shared/resolver-file.ts'
 import { prepareCopiedRoot, makeWorkingDirectory, writeInRoot } from './root-files.ts'
+import { discardTree, type CleanUpComponents } from '../../host/clean-ups.ts'
 
 /** How long to wait for the launch script to start the task's program. */
 const START_TIMEOUT_MS = 30_000
 const POLL_MS = 5
 
-interface ProcessComponents {
+interface ProcessComponents extends CleanUpComponents {
   readonly clock: Clock
   readonly copyLayers: LayerCopier
 }
@@ -155,6 +157,7 @@ export class ProcessExecutor implements Executor {
     for (const name of ['exits', 'rootfs', 'upper', 'work', 'l']) {
       await mkdir(join(directory, name), { mode: 0o755 })
     }
+    await writeResolverFile(directory, { source: RESOLVER_FILE, dns: {} })
     if (!canMount(mode)) await this.#copyRoot(plan, mode, options.signal)
     const ports = await allocatePorts(plan)
     await writeJsonFile(join(directory, 'ports.json'), ports)
@@ -239,7 +242,7 @@ export class ProcessExecutor implements Executor {
     await removeMemoryFiles(directory)
     if (!existsSync(join(directory, 'rootfs'))) return
     await unlockWorkDirectory(directory)
-    await cleanUpAfterExit(directory)
+    await cleanUpAfterExit(directory, this.#components)
   }
 
   async remove(directory: string): Promise<void> {
@@ -248,7 +251,7 @@ export class ProcessExecutor implements Executor {
     this.#operations.meter.forget(directory)
     await removeMemoryFiles(directory)
     await unlockWorkDirectory(directory)
-    await rm(directory, { recursive: true, force: true })
+    await discardTree(this.#components, directory)
   }
 
   async dispose(): Promise<void> {
@@ -261,7 +264,7 @@ export class ProcessExecutor implements Executor {
     await this.#components.copyLayers(plan.image.layerDirectories, root, signal)
     await applyDirectoryAttributes(root, plan.image)
     if (mode === 'proot') await writeGuestInit(root, this.#options.tools.busybox)
-    else await prepareCopiedRoot(root)
+    else await prepareCopiedRoot(root, join(plan.directory, 'resolv.conf'))
   }
 
   /** Mounts the image and all of the task's mounts in a new namespace. */
@@ -273,7 +276,7 @@ export class ProcessExecutor implements Executor {
     const root = await MountedRoot.open({ mode, nsenter, directory, lower, followsHost })
     try {
       await applyDirectoryAttributes(root.path, image)
-      await root.mountSystem()
+      await root.mountSystem(join(directory, 'resolv.conf'))
       for (const mount of mounts) await root.mount(mount)
       await makeWorkingDirectory(root.path, cwd)
       return root

@@ -61,7 +61,7 @@ async function probeMode(mode: ProcessMode): Promise<MissingPrerequisite | undef
   const options = { mode, tools, volumesDirectory, reason: '', hasScopes: false }
   const executor = new ProcessExecutor(components, options)
   try {
-    await runProbe(executor, systemRandom, dataDirectory)
+    await runProbe(executor, { random: systemRandom }, dataDirectory)
   } catch (error) {
     // `copy` needs nothing but root, so a failure is a bug and not a missing prerequisite.
     if (mode === 'copy') throw error
@@ -79,7 +79,8 @@ test.after.always(() => rm(dataDirectory, { recursive: true, force: true }))
 for (const [mode, prerequisite] of missingByMode) {
   const modeTest = testUnless(prerequisite)
   const modeFixture = (): ExecutorFixture => fixtures.get(mode) ?? throwNoExecutor()
-  executorConformance(modeTest, `process/${mode}`, modeFixture)
+  // A process gets a resolv.conf only if its image has one.
+  executorConformance(modeTest, `process/${mode}`, modeFixture, ['resolv.conf'])
   operationsConformance(modeTest, `process/${mode}`, modeFixture)
   if (canMount(mode)) subpathConformance(modeTest, `process/${mode}`, modeFixture)
 

@@ -1,5 +1,5 @@
 /** Creates the files that a supervised process needs in its root before it starts. */
-import { mkdir, writeFile } from 'node:fs/promises'
+import { link, mkdir, unlink } from 'node:fs/promises'
 import {
   Directory,
   toByteString,
@@ -7,12 +7,10 @@ import {
   ignoreUnresolved,
 } from '../../host/files/rooted-files.ts'
 import type { OpenLocation, FileLocation } from '../../host/files/rooted-files.ts'
-import { readTextFile } from '../../base/json-file.ts'
+import { RESOLVER_FILE } from '../shared/resolver-file.ts'
 import { writeWithOwner } from '../shared/memory-files.ts'
 import type { InjectedFile } from '../executor.ts'
-
-/** This path is the same on the host and inside a root. */
-export const RESOLVER_FILE = '/etc/resolv.conf'
+import { removeEntry } from '../../host/files/tree-removal.ts'
 
 /** Makes a new directory accessible to all users of the task, regardless of the daemon's umask. */
 export function makeReadable({ directory, name }: FileLocation): Promise<void> {
@@ -41,20 +39,22 @@ export async function findResolverFile(root: string): Promise<OpenLocation | und
 }
 
 /**
- * Prepares a copied root in which nothing is running yet. Adds the host's `resolv.conf` and ensures
- * that `/dev` is a real directory, because the launch script populates it by path.
+ * Prepares a copied root in which nothing is running yet. Links the task's `resolv.conf` into it,
+ * and ensures that `/dev` is a real directory, because the launch script populates it by path.
  */
-export async function prepareCopiedRoot(root: string): Promise<void> {
+export async function prepareCopiedRoot(root: string, resolverPath: string): Promise<void> {
   await using rootDirectory = await Directory.openRoot(root)
   const devices = await rootDirectory.entry('dev')
   if (devices.stats?.isDirectory() !== true) {
-    if (devices.stats !== undefined) await rootDirectory.remove('dev')
+    if (devices.stats !== undefined) await removeEntry(rootDirectory, 'dev')
     await mkdir(rootDirectory.at('dev'))
     await makeReadable(devices)
   }
   await using resolver = await findResolverFile(root)
   if (resolver === undefined) return
-  await writeFile(resolver.directory.at(resolver.name), (await readTextFile(RESOLVER_FILE)) ?? '')
+  const path = resolver.directory.at(resolver.name)
+  await unlink(path)
+  await link(resolverPath, path)
 }
 
 /**

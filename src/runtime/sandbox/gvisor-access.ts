@@ -44,6 +44,7 @@ export function gvisorAccess(runtime: OciRuntime, log: Logger): ContainerAccess 
       await runTool(runtimeCommand(runtime, frozen ? 'pause' : 'resume', files.id))
       if (!frozen) await rm(marker, { force: true })
     },
+    howToThaw: ({ id }) => Promise.resolve(['run', ...runtimeCommand(runtime, 'resume', id)]),
     resize: resizeThroughConmon,
     root: goferRoot,
     async killChecks(files) {

@@ -1,5 +1,5 @@
 /** Unpacks the files that `skein deploy` has sent, and prepares their mounts. */
-import { lchown, mkdir, rm, writeFile } from 'node:fs/promises'
+import { lchown, mkdir, writeFile } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { brotliDecompress } from 'node:zlib'
 import { ignoreErrno } from '../../base/errors.ts'
@@ -16,6 +16,7 @@ import {
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { Owner } from './id-mapping.ts'
 import type { InjectedFile } from '../task-plan.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 /** Returns the parts of a mount's archive from among a task's secrets. */
 export function partsOf(mount: MountSpec, files: readonly InjectedFile[] = []): Uint8Array[] {
@@ -76,7 +77,7 @@ export async function prepareDeployedFiles(
 ): Promise<void> {
   const { Source: name = '', ReadOnly: isReadOnly = false } = mount
   if (name === '') {
-    await rm(directory, { recursive: true })
+    await removeTree(directory)
     await mkdir(directory, { mode: 0o755 })
     await unpackArchive(directory, parts)
   }

@@ -16,6 +16,7 @@ import { replaceMount } from './replace-mount.ts'
 import type { OciMount } from './mounts.ts'
 import type { InjectedFile } from '../task-plan.ts'
 import { isArchivePart } from '../../store/specs/compose-mounts.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 /** Marker file that exists until the process has been notified that its files changed. */
 const NOTIFY_MARKER = 'untold'
@@ -83,7 +84,7 @@ export async function memoryDirectoryOf(directory: string): Promise<string | und
 /** Deletes the task's in-memory files. The task must not be running. Idempotent. */
 export async function removeMemoryFiles(directory: string): Promise<void> {
   const memoryDirectory = await memoryDirectoryOf(directory)
-  if (memoryDirectory !== undefined) await rm(memoryDirectory, { recursive: true, force: true })
+  if (memoryDirectory !== undefined) await removeTree(memoryDirectory)
   await rm(join(directory, POINTER_FILE), { force: true }).catch(ignoreErrno('ENOTDIR'))
 }
 

@@ -4,10 +4,10 @@
  * libraries and no mounts (which some executors do not support). If the daemon is killed during a
  * probe, the next probe removes the leftovers.
  */
-import { mkdir, rm, writeFile } from 'node:fs/promises'
+import { mkdir, rmdir, writeFile } from 'node:fs/promises'
 import { endianness } from 'node:os'
 import { join } from 'node:path'
-import { SwarmError, errorText } from '../../base/errors.ts'
+import { SwarmError, errorText, ignoreErrno } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import type { Random } from '../../base/random.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -15,6 +15,8 @@ import type { Executor, TaskLifecycle, TaskPlan } from '../executor.ts'
 import { listDirectory } from '../../base/json-file.ts'
 import { isDiskFull } from '../../host/disk-space.ts'
 import { tryCreateMemoryDirectory } from '../../host/files/memory-directory.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
+import { cleanUp, type CleanUpComponents } from '../../host/clean-ups.ts'
 
 const PROBE_EXIT_CODE = 7
 const PROBE_TIMEOUT_MS = 30_000
@@ -37,15 +39,15 @@ type ProbedExecutor = Pick<TaskLifecycle, 'prepare' | 'start' | 'wait' | 'remove
  */
 export async function runProbe(
   executor: ProbedExecutor,
-  random: Random,
+  components: { readonly random: Random } & CleanUpComponents,
   dataDirectory: string,
   program?: Uint8Array,
 ): Promise<void> {
-  await removeProbes(executor, dataDirectory)
+  await removeProbes(executor, dataDirectory, components)
   // A full disk must not make a working runtime look broken.
   const memory = isDiskFull(dataDirectory) ? await tryCreateMemoryDirectory() : undefined
   const parent = memory ?? dataDirectory
-  const id = newIdentifier(random)
+  const id = newIdentifier(components.random)
   const probeDirectory = join(parent, 'probe', id)
   const directory = join(probeDirectory, id)
   const layer = join(probeDirectory, 'layer')
@@ -66,8 +68,9 @@ export async function runProbe(
       throw new SwarmError('RUNTIME_FAILED', `the test container exited with code ${exitCode}`)
     }
   } finally {
-    await removeProbes(executor, parent)
-    if (memory !== undefined) await rm(memory, { recursive: true })
+    await executor.remove(directory)
+    await removeTree(memory ?? probeDirectory)
+    await removeProbes(executor, dataDirectory, components)
   }
 }
 
@@ -82,11 +85,16 @@ export function formatProbeError(error: unknown): string {
 export async function removeProbes(
   executor: Pick<TaskLifecycle, 'remove'>,
   dataDirectory: string,
+  components: CleanUpComponents = {},
 ): Promise<void> {
   const probesDirectory = join(dataDirectory, 'probe')
-  for (const id of await listDirectory(probesDirectory))
-    await executor.remove(join(probesDirectory, id, id))
-  await rm(probesDirectory, { recursive: true, force: true })
+  for (const id of await listDirectory(probesDirectory)) {
+    await cleanUp(components, join(probesDirectory, id), async () => {
+      await executor.remove(join(probesDirectory, id, id))
+      await removeTree(join(probesDirectory, id))
+    })
+  }
+  await rmdir(probesDirectory).catch(ignoreErrno('ENOENT', 'ENOTEMPTY'))
 }
 
 /**

@@ -4,9 +4,10 @@
  * it wrote, and its log continues across restarts.
  */
 import { existsSync } from 'node:fs'
-import { readdir, rm } from 'node:fs/promises'
+import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { saveRoot } from '../oci/overlay.ts'
+import { discardTree, type CleanUpComponents } from '../../host/clean-ups.ts'
 
 /** The record of a standalone container; see `containers/standalone/`. */
 export const CONTAINER_FILE = 'container.json'
@@ -67,10 +68,13 @@ export function isStandaloneDirectory(directory: string): boolean {
 }
 
 /** Deletes the files that an exited task no longer needs. Everything must already be unmounted. */
-export async function cleanUpAfterExit(directory: string): Promise<void> {
+export async function cleanUpAfterExit(
+  directory: string,
+  components: CleanUpComponents = {},
+): Promise<void> {
   const isStandalone = isStandaloneDirectory(directory)
   if (isStandalone) await saveRoot(directory)
-  await removeAllExcept(directory, [
+  await removeAllExcept(components, directory, [
     ...RECORD_FILES,
     ...EXITED_TASK_FILES,
     ...(isStandalone ? STANDALONE_FILES : []),
@@ -79,15 +83,17 @@ export async function cleanUpAfterExit(directory: string): Promise<void> {
 
 /** Deletes the files of an earlier attempt. Call it after {@link cleanUpAfterExit}. */
 export async function cleanUpAttempt(directory: string): Promise<void> {
-  await removeAllExcept(directory, [
+  await removeAllExcept({}, directory, [
     ...RECORD_FILES,
     ...(isStandaloneDirectory(directory) ? STANDALONE_FILES : []),
   ])
 }
 
-async function removeAllExcept(directory: string, exceptions: readonly string[]): Promise<void> {
+async function removeAllExcept(
+  components: CleanUpComponents,
+  directory: string,
+  exceptions: readonly string[],
+): Promise<void> {
   const unneeded = (await readdir(directory)).filter((name) => !exceptions.includes(name))
-  await Promise.all(
-    unneeded.map((name) => rm(join(directory, name), { recursive: true, force: true })),
-  )
+  await Promise.all(unneeded.map((name) => discardTree(components, join(directory, name))))
 }

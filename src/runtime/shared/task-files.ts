@@ -10,6 +10,7 @@
  *     started        created just before the user's process is allowed to run
  *     exits/<id>     exit code in decimal, written atomically by the monitor
  *     exits/oom      exists if one of its processes was killed for running out of memory
+ *     exits/evicted  exists if the daemon killed it because the node ran out of memory
  *     exits/interrupted   exists if it was stopped because the machine was shutting down
  *     health.json    the last results of the health check (health/health-log.ts)
  *     log            lines `<RFC 3339 ns> <stream> <F|P> <text>` (conmon)
@@ -18,12 +19,13 @@
  * ```
  */
 import { closeSync, constants, existsSync, openSync, writeSync } from 'node:fs'
-import { rm, stat, writeFile } from 'node:fs/promises'
+import { stat, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { hasErrno, ignoreErrno } from '../../base/errors.ts'
 import { readJsonFile, readTextFile, writeJsonFile } from '../../base/json-file.ts'
 import type { TaskExit } from '../task-plan.ts'
 import { decodeProcessIdentity, type ProcessIdentity } from '../../host/process-identity.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 /** The paths in one task directory, with accessors for its state files. */
 export class TaskFiles {
@@ -89,6 +91,10 @@ export class TaskFiles {
     return join(this.exitDirectory, 'interrupted')
   }
 
+  get #evicted(): string {
+    return join(this.exitDirectory, 'evicted')
+  }
+
   async writeProcess(identity: ProcessIdentity): Promise<void> {
     await writeJsonFile(this.#process, identity)
   }
@@ -121,7 +127,7 @@ export class TaskFiles {
   /** Deletes the state of the last run, so that the directory can be used for another. */
   async clearRun(): Promise<void> {
     const paths = [this.exitDirectory, this.#process, this.#started]
-    await Promise.all(paths.map((path) => rm(path, { recursive: true, force: true })))
+    await Promise.all(paths.map((path) => removeTree(path)))
   }
 
   /** Returns the exit status if the monitor has written it. */
@@ -129,10 +135,12 @@ export class TaskFiles {
     const text = existsSync(this.exit) ? await readTextFile(this.exit) : undefined
     if (text === undefined) return undefined
     const code = Number.parseInt(text, 10)
-    return {
-      exitCode: Number.isInteger(code) ? code & 0xff : undefined,
-      outOfMemory: this.hasRunOutOfMemory(),
-    }
+    return this.describeExit(Number.isInteger(code) ? code & 0xff : undefined)
+  }
+
+  describeExit(exitCode: number | undefined): TaskExit {
+    const exit = { exitCode, outOfMemory: this.hasRunOutOfMemory() }
+    return existsSync(this.#evicted) ? { ...exit, isEvicted: true } : exit
   }
 
   /** Call this before the signal, so that the monitor's sync after the exit covers the mark. */
@@ -144,9 +152,13 @@ export class TaskFiles {
     return existsSync(this.#interrupted)
   }
 
-  /** Whether the kernel has killed one of the task's processes for lack of memory. */
+  async markEvicted(): Promise<void> {
+    await writeFile(this.#evicted, '', { mode: 0o600 })
+  }
+
+  /** Whether the task, or one of its processes, was killed for lack of memory. */
   hasRunOutOfMemory(): boolean {
-    return existsSync(join(this.exitDirectory, 'oom'))
+    return existsSync(join(this.exitDirectory, 'oom')) || existsSync(this.#evicted)
   }
 
   /** Sends a command to conmon (its `src/ctrl.c`). Returns false if conmon has exited. */

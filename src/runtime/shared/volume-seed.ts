@@ -6,11 +6,12 @@
  * entries are then renamed into the volume. If renaming is not possible, for example on a mounted
  * network share, the files are copied one by one through file descriptors.
  */
-import { lutimes, mkdtemp, rename, rm, stat } from 'node:fs/promises'
+import { lutimes, mkdtemp, rename, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Directory } from '../../host/files/rooted-files.ts'
 import { runTool } from '../../host/run-command.ts'
 import { hasErrno } from '../../base/errors.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 /** Timeout for the copy. It allows for gigabytes on a slow SD card. */
 const COPY_TIMEOUT_MS = 60 * 60_000
@@ -59,6 +60,6 @@ async function trySeedByRename(
     if (hasErrno(error, 'EXDEV', 'ENOTEMPTY', 'EEXIST', 'EISDIR', 'ENOTDIR')) return false
     throw error
   } finally {
-    await rm(staging, { recursive: true, force: true })
+    await removeTree(staging)
   }
 }

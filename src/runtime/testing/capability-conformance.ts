@@ -1,4 +1,6 @@
 /** Conformance tests for the capabilities that observe or hold a task. They need no shell. */
+import { writeFile } from 'node:fs/promises'
+import { runTool } from '../../host/run-command.ts'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { DeclareTest } from '../../base/testing/needs.ts'
@@ -42,6 +44,14 @@ export function capabilityConformance(
     t.is(usage.memoryLimitBytes, 2 ** 28)
     const pause = requireCapability(executor, 'pause')
     await pause.setFrozen(directory, true)
+    // The runtime must cope with a thaw by the keeper.
+    const thaw = await pause.howToThaw(directory)
+    if (thaw !== undefined) {
+      await (thaw[0] === 'write' ? writeFile(thaw[1], thaw[2]) : runTool(thaw.slice(1)))
+      await until('the task to be resumed', async () => !(await pause.isFrozen(directory)))
+      await pause.setFrozen(directory, false)
+      await pause.setFrozen(directory, true)
+    }
     await until('the task to be paused', () => pause.isFrozen(directory))
     await executor.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
     t.is((await executor.wait(directory, { signal: timeoutSignal() })).exitCode, 137)

@@ -7,6 +7,7 @@ import { systemClock } from '../../base/clock.ts'
 import { systemRandom } from '../../base/random.ts'
 import type { DeclareTest } from '../../base/testing/needs.ts'
 import type { CheckResult, Executor, InjectedFile, TaskPlan } from '../executor.ts'
+import { replaceNameservers } from '../shared/resolver-file.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { readLines } from './log-lines.ts'
 import { testPlan, type PlanFixture, type PlanOptions } from './test-plans.ts'
@@ -19,7 +20,7 @@ export interface ExecutorFixture extends PlanFixture {
 }
 
 /** What the tasks of a runtime cannot do. The tests that depend on it are left out. */
-export type Limitations = readonly ('exec' | 'signal handlers')[]
+export type Limitations = readonly ('exec' | 'signal handlers' | 'resolv.conf')[]
 
 /** Returns all of a task's output lines as `stream:text`. */
 export async function readOutput(directory: string): Promise<string[]> {
@@ -80,6 +81,7 @@ export function executorConformance(
   fileTests(test, name, fixture)
   if (!lacks.includes('signal handlers')) stopTests(test, name, fixture)
   if (lacks.includes('exec')) return
+  if (!lacks.includes('resolv.conf')) resolverTests(test, name, fixture)
   checkTests(test, name, fixture)
   checkEndTests(test, name, fixture)
 }
@@ -184,6 +186,18 @@ function fileTests(test: DeclareTest, name: string, fixture: () => ExecutorFixtu
     await fixture().executor.stop(plan.directory, { signalName: 'KILL', graceMs: 0 })
     await fixture().executor.release(plan.directory)
     t.false(existsSync(memory))
+  })
+}
+
+function resolverTests(test: DeclareTest, name: string, fixture: () => ExecutorFixture): void {
+  test(`${name}: a running task sees a change of its resolv.conf`, async (t) => {
+    const find = 'grep 192.0.2.53 /etc/resolv.conf'
+    const script = `${find}; echo up; until ${find}; do sleep 0.1; done`
+    const { directory } = await startTask(t, fixture(), { script })
+    await untilOutput(directory, 'up')
+    await replaceNameservers(directory, ['192.0.2.53'])
+    await fixture().executor.wait(directory, { signal: timeoutSignal() })
+    t.deepEqual(await readOutput(directory), ['stdout:up', 'stdout:nameserver 192.0.2.53'])
   })
 }
 

@@ -16,6 +16,7 @@ import { hostChecks } from './host-checks.ts'
 import { kernelOptionsCheck } from './kernel-options-check.ts'
 import { networkChecks } from './network-checks.ts'
 import { programChecks } from './program-checks.ts'
+import { watchdogCheck } from './watchdog-check.ts'
 import { storageChecks } from './storage-checks.ts'
 import { featureHooks } from '../../cli/commands.ts'
 
@@ -70,6 +71,17 @@ test('the doctor runs every check and gives advice for each one that does not pa
     t.is(advice === undefined, level === 'pass', check)
 })
 
+test('a hardware watchdog that is missing or off produces a warning', async (t) => {
+  const sysfs = await createTempDirectory(t)
+  const check = (): Promise<Finding> => run([watchdogCheck(sysfs)], 'watchdog')
+  t.regex((await check()).message, /^no hardware watchdog was found/)
+  await mkdir(join(sysfs, 'watchdog0'))
+  await writeFile(join(sysfs, 'watchdog0/state'), 'inactive\n')
+  t.regex((await check()).advice ?? '', /--hardware-watchdog/)
+  await writeFile(join(sysfs, 'watchdog0/state'), 'active\n')
+  t.is((await check()).level, 'pass')
+})
+
 test('an implausible clock produces a warning', async (t) => {
   const clockAt = (wallMs: number): Clock => ({ ...systemClock, wallMs: () => wallMs })
   const levels: string[] = []
@@ -87,14 +99,16 @@ test('missing features are reported on a bare host', async (t) => {
   const root = await createTempDirectory(t)
   const bare = hostChecks({ clock: systemClock }, { proc: root, sys: root, etc: root })
   await writeFiles(root, { 'self/mounts': '', cmdline: 'cgroup_disable=memory\n' })
-  t.regex((await run(bare, 'control groups')).message, /limits are not enforced, .* no cgroups/)
+  t.regex((await report(bare, 'control groups')).join(), /limits are not enforced, .* no cgroups/)
   t.regex((await report(bare, 'name servers')).join(), /^pass: .*not external names/)
   await writeFiles(root, {
     'self/mounts': `cgroup2 ${root}/fs/cgroup cgroup2 rw 0 0\n`,
     'fs/cgroup/cgroup.controllers': 'cpuset cpu pids\n',
     'resolv.conf': 'nameserver 192.0.2.1\n',
   })
-  t.regex((await run(bare, 'control groups')).message, /^memory limits .* cgroup_disable=memory$/)
+  const [limits = '', reserve = ''] = await report(bare, 'control groups')
+  t.regex(limits, /^warn: memory limits .* cgroup_disable=memory$/)
+  t.regex(reserve, /^warn: no memory is reserved, so a leaking container/)
   t.like(await run(bare, 'name servers'), { level: 'pass', message: '192.0.2.1' })
 })
 

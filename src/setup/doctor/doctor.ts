@@ -17,6 +17,7 @@ import { selinuxCheck } from './selinux-check.ts'
 import { storageChecks } from './storage-checks.ts'
 import { tpmCheck, type TpmCheckOptions } from './tpm-check.ts'
 import { upgradeCheck } from './upgrade-check.ts'
+import { watchdogCheck } from './watchdog-check.ts'
 
 interface DoctorOptions extends NetworkOptions, ProgramOptions, TpmCheckOptions {
   readonly featureChecks: readonly FeatureCheck[]
@@ -38,6 +39,7 @@ export async function runDoctorChecks(
     ...storageChecks({ clock }, options),
     ...networkChecks(options),
     keeperCheck(options.dataDirectory),
+    watchdogCheck(),
     upgradeCheck(options.dataDirectory),
     ...options.featureChecks
       .toSorted((a, b) => a.order - b.order)

@@ -140,7 +140,12 @@ async function checkCgroups({ proc, sys }: HostPaths): Promise<readonly Finding[
   const commandLine = await readFile(join(proc, 'cmdline'), 'utf8')
   const cgroups = readCgroupInfo(mounts, join(sys, 'fs/cgroup'), commandLine)
   const missing = kernelLimitations(cgroups).filter(({ isExpected }) => isExpected !== true)
-  if (missing.length > 0) return missing.map(({ message, advice }) => warn(check, message, advice))
+  const findings = missing.map(({ message, advice }) => warn(check, message, advice))
+  if (!cgroups.limits.has('memory')) {
+    const message = 'no memory is reserved, so a leaking container can get other tasks killed'
+    findings.push(warn('memory reserve', message, 'enable the memory cgroup controller'))
+  }
+  if (findings.length > 0) return findings
   return [pass(check, cgroups.mode === 'v2' ? 'version 2' : 'version 1')]
 }
 

@@ -2,13 +2,14 @@
  * Checks that the keeper (`host/keeper/keeper.ts`) can run here by starting and stopping one, and
  * that the data directory's own keeper can enforce leases.
  */
-import { mkdtemp, rm } from 'node:fs/promises'
+import { mkdtemp } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { silentLogger } from '../../base/log.ts'
 import { BUILD_ADDON, loadNative } from '../../host/addon.ts'
 import { Keeper, diagnoseKeeper, stopKeeper } from '../../host/keeper/keeper.ts'
 import { pass, warn, type Check, type Finding } from './finding.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 const NAME = 'keeper'
 
@@ -37,6 +38,6 @@ async function checkKeeper(dataDirectory: string): Promise<Finding> {
     await stopKeeper(directory)
     return pass(NAME, 'DNS and the API socket stay available while the daemon is down')
   } finally {
-    await rm(directory, { recursive: true, force: true })
+    await removeTree(directory)
   }
 }

@@ -18,6 +18,12 @@ import { exists, isSameFile, isTrialRunning, trialFiles } from '../trials/trial-
 import { hasSelinux } from '../../runtime/oci/security/selinux.ts'
 import { lockHolder } from '../data-directory/data-lock.ts'
 import { DATA_DIRECTORY_DEFAULT, type DaemonOptions } from '../daemon-options.ts'
+import {
+  LOAD_WATCHDOG_DRIVER,
+  WATCHDOG_DROP_IN,
+  WATCHDOG_DROP_IN_PATH,
+  hardwareWatchdogState,
+} from './hardware-watchdog.ts'
 import { LOCAL_PATHS, PACKAGE_PATHS, SETTINGS_PATH } from './paths.ts'
 import {
   assertNoDaemonByHand,
@@ -51,6 +57,8 @@ interface InstallRequest {
   readonly options: DaemonOptions
   /** Whether the executable of the Debian package may be replaced. */
   readonly isForced: boolean
+  /** Whether to turn the hardware watchdog on. Otherwise it is left as it is. */
+  readonly usesWatchdog: boolean
 }
 
 /** @throws FAILED_PRECONDITION before it changes anything; RUNTIME_FAILED, STORAGE_FULL */
@@ -62,6 +70,7 @@ export async function install(request: InstallRequest, report: Report): Promise<
   const needsCopy = isSea() && !(await holdsThisExecutable(executable))
   await withRequiredPrograms(options.dataDirectory, async () => {
     await assertInstallable(options)
+    if (request.usesWatchdog) await assertHardwareWatchdog()
     if (!needsCopy) await assertNotOnTrial(executable)
     await addGroups(report)
   })
@@ -75,6 +84,7 @@ export async function install(request: InstallRequest, report: Report): Promise<
   }
   const isUnitNew = !keepsUnit && (await writeUnit(program, options, report))
   const hasNewModule = await changeModule(INSTALL_MODULE, report)
+  if (request.usesWatchdog) await maybeWrite(WATCHDOG_DROP_IN_PATH, WATCHDOG_DROP_IN, 0o644, report)
   await systemctl('daemon-reload')
   await systemctl('enable', '--force', UNIT_NAME)
 
@@ -112,6 +122,13 @@ async function assertInstallable(options: DaemonOptions): Promise<void> {
   throw preconditionError(
     `a daemon is using ${inUse}, and a new data directory would abandon its containers; ` +
       'stop the daemon and move or purge its data first',
+  )
+}
+
+async function assertHardwareWatchdog(): Promise<void> {
+  if ((await hardwareWatchdogState()) !== 'absent') return
+  throw preconditionError(
+    `no hardware watchdog was found; ${LOAD_WATCHDOG_DRIVER}, or omit --hardware-watchdog`,
   )
 }
 

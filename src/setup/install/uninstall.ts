@@ -9,6 +9,7 @@ import { withRequiredPrograms } from '../../host/carried/provide.ts'
 import { runCommand } from '../../host/run-command.ts'
 import { exists, trialFiles } from '../trials/trial-files.ts'
 import { backUpHandWrittenUnit, changeModule, type Report } from './install.ts'
+import { WATCHDOG_DROP_IN_PATH } from './hardware-watchdog.ts'
 import { LOCAL_PATHS, SETTINGS_PATH } from './paths.ts'
 import { assertNoOptionsInUnit, isDebianPackageInstalled } from './prerequisites.ts'
 import { preconditionError } from '../../base/errors.ts'
@@ -16,6 +17,7 @@ import { chooseProgram } from './program.ts'
 import { REMOVE_MODULE } from './selinux-module.ts'
 import { systemctl } from './service.ts'
 import { GROUPS, UNIT_NAME, executableOf } from './unit.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 interface UninstallRequest {
   readonly dataDirectory: string
@@ -34,10 +36,11 @@ export async function uninstall(request: UninstallRequest, report: Report): Prom
   assertNoOptionsInUnit(unit ?? '')
   const executable = executableOf(unit ?? '') ?? (await chooseProgram()).executable
 
+  await remove(WATCHDOG_DROP_IN_PATH, report)
   if (unit === undefined) report(`${UNIT_NAME} is not installed`)
   else await removeUnit(report)
   await remove(LOCAL_PATHS.launcher, report)
-  await rm(trialFiles(executable).directory, { recursive: true, force: true })
+  await removeTree(trialFiles(executable).directory)
   if (purge === undefined) {
     report(
       `Containers keep running and ${dataDirectory} is kept; ` +

@@ -14,6 +14,13 @@ export const UNIT_MARKER = '# Written by Skein.'
 
 const DOCKER_SOCKET_LINE = 'Environment=SKEIN_DOCKER_SOCKET=on'
 
+/**
+ * Keeps the daemon's code in memory. A unit gets no more protection than its slice has, and
+ * `system.slice` has none. The root slice would do, but `isServiceUnit` in 0.4.0 needs a named one.
+ */
+const MEMORY_PROTECTION = 'MemoryLow=128M'
+const DAEMON_SLICE = 'skeind.slice'
+
 interface UnitOptions {
   readonly launcher: string
   readonly executable: string
@@ -47,6 +54,7 @@ Type=notify
 NotifyAccess=all
 ${path}${DOCKER_SOCKET_LINE}
 EnvironmentFile=-${SETTINGS_PATH}
+ExecStartPre=-+systemctl set-property --runtime ${DAEMON_SLICE} ${MEMORY_PROTECTION}
 ExecStart=${launcher} ${executable} daemon
 ExecStopPost=-${launcher} --exited ${executable}
 KillMode=process
@@ -56,6 +64,8 @@ TimeoutStartSec=5min
 TimeoutStopSec=2min
 LimitNOFILE=1048576
 OOMScoreAdjust=-500
+Slice=${DAEMON_SLICE}
+${MEMORY_PROTECTION}
 SELinuxContext=-${DAEMON_LABEL}
 
 [Install]

@@ -15,6 +15,7 @@ import { packageVersion } from '../../host/program-files.ts'
 import type { Installation, StagedRelease, Trial } from './installation.ts'
 import { findObstacle, readLaunch, type Launch } from './launch.ts'
 import { exists, isSameFile, isTrialRunning, trialFiles, type TrialFiles } from './trial-files.ts'
+import { removeTree } from '../../host/files/tree-removal.ts'
 
 /** A longer problem is cut off, because it becomes part of a one-line reason. */
 const PROBLEM_CHARACTERS_MAX = 500
@@ -65,7 +66,7 @@ export class LocalInstallation implements Installation {
         await this.#prepare(release, timeoutMs)
         await rename(this.#files.next, this.executable)
       } catch (error) {
-        await rm(this.#files.directory, { recursive: true, force: true })
+        await removeTree(this.#files.directory)
         const code = hasErrno(error, 'ENOSPC', 'EDQUOT', 'STORAGE_FULL')
           ? 'STORAGE_FULL'
           : 'FAILED_PRECONDITION'

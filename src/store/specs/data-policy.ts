@@ -6,7 +6,7 @@
  */
 import { MOVE, PIN, VOLUMES_LABEL, copySchedule, isPinned, movesVolumes } from './service-labels.ts'
 import type { Labels } from './spec.ts'
-import { STANDBY_LABEL, wantsStandby } from './standby.ts'
+import { REMOVE_KEPT_LABEL, STANDBY_LABEL, wantsStandby } from './standby.ts'
 import { COPY_AGE_LABEL, copyIntervalMs, failoverDelayMs, maxCopyAgeMs } from './volume-failover.ts'
 
 export const PIN_SETTING = `${VOLUMES_LABEL}=${PIN}`
@@ -32,6 +32,8 @@ export interface DataPolicy {
   readonly hasStandby: boolean
   /** How often the primary of a pair copies the volumes to its standby. */
   readonly standbyIntervalMs: number
+  /** Whether a standby may remove old kept volumes if a copy does not fit. */
+  readonly removesKept: boolean
 }
 
 interface Labelled {
@@ -79,6 +81,7 @@ export function dataPolicy<T extends Labelled>(
     copySchedule: copySchedule(spec.Labels),
     hasStandby: standby !== undefined,
     standbyIntervalMs: copyIntervalMs(spec.Labels),
+    removesKept: labels.every((each) => each?.[REMOVE_KEPT_LABEL] !== 'off'),
   }
 }
 

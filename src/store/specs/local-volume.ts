@@ -22,7 +22,7 @@ export const NOT_ON_DISK =
   /^(?:nfs4?|cifs|smb3|smbfs|ceph|(?:fuse\.)?glusterfs|lustre|tmpfs|ramfs)$/
 
 /** Matches a template that gives a volume a different name on each node. */
-export const PER_NODE = /\{\{[^}]*(?:\.Node|\bnodeLabel)\b/
+export const PER_NODE = /\{\{(?:(?!\{\{)[^}])*(?:\.Node|\bnodeLabel)\b/
 
 export interface VolumeRequest {
   /** If empty, a name is generated. */
@@ -156,9 +156,9 @@ const PASSWORD_OPTION = new RegExp(`(${PASSWORD_PREFIX.source})${PASSWORD_VALUE.
 
 /** Masks the passwords in mount options or in a device (`//ann:password@nas/share`). */
 export function withoutPasswords(text: string): string {
-  return text
-    .replaceAll(PASSWORD_OPTION, '$1********')
-    .replace(/(\/\/[^/:%@]*[:%])[^]*@/, '$1********@')
+  const masked = text.replaceAll(PASSWORD_OPTION, '$1********')
+  const end = masked.lastIndexOf('@') + 1
+  return masked.slice(0, end).replace(/(\/\/[^/:%@]*[:%])[^]*@/, '$1********@') + masked.slice(end)
 }
 
 /** Returns the former name of a volume that has been set aside, or undefined for any other. */

@@ -33,7 +33,7 @@ import {
   FAILOVER_VALUES,
   parseFailoverMs,
 } from './volume-failover.ts'
-import { STANDBY_LABEL, STANDBY_VALUES, parseStandby } from './standby.ts'
+import { REMOVE_KEPT_LABEL, STANDBY_LABEL, STANDBY_VALUES, parseStandby } from './standby.ts'
 import { PER_SITE_LABEL, PER_SITE_VALUES, parsePerSite } from './site-replicas.ts'
 
 /**
@@ -250,6 +250,7 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
     'standbys',
   ),
   row(COPY_INTERVAL_LABEL, 'Sets how often a standby gets a copy.', FAILOVER_DURATION, 'standbys'),
+  row(REMOVE_KEPT_LABEL, 'Lets a full standby remove old kept volumes.', ON_OR_OFF, 'standbys'),
   row(
     CANARY_LABEL,
     'Updates the tasks on the matching nodes first, as canaries.',

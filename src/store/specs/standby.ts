@@ -11,6 +11,9 @@ import type { Labels } from './spec.ts'
 
 export const STANDBY_LABEL = 'skein.standby'
 
+/** With `off`, a standby never removes a kept volume to make room for a copy. */
+export const REMOVE_KEPT_LABEL = 'skein.standby.remove-kept'
+
 const DELAY_DEFAULT_MS = 30_000
 /** A shorter delay could not tell a late heartbeat from a death. */
 const DELAY_MIN_MS = 3_000

@@ -7,7 +7,7 @@ import { requiredFormat } from '../features.ts'
 import type { Labels } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { byteArray, fields, identifier, listOf, natural } from '../transactions/shape.ts'
-import { oneOf, record, text } from '../transactions/shape.ts'
+import { maybe, oneOf, record, text } from '../transactions/shape.ts'
 import type { SealedContent } from './secrets.ts'
 
 /** `applied` means that every change was made, but nothing waited for the services. */
@@ -111,6 +111,8 @@ export interface DeploymentData extends StoredObject, SealedContent {
   readonly deploymentId: string
   /** The secrets and configs that it refers to, which a rotation must not remove. */
   readonly fileIds: readonly string[]
+  /** The images of a rollback point, which managers must keep. */
+  readonly images?: readonly string[]
 }
 
 export const deployments: TableDefinition<Deployment, 'stack' | 'number'> = {
@@ -142,6 +144,7 @@ export const deploymentData: TableDefinition<DeploymentData, never> = {
     box: byteArray,
     deploymentId: identifier,
     fileIds: listOf(identifier),
+    images: maybe(listOf(text)),
   }),
 }
 

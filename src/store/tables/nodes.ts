@@ -100,6 +100,8 @@ export interface NodeDescription {
   readonly isLowOnDisk?: boolean
   /** Whether that file system is too full to start a task. Absent if it is not. */
   readonly isDiskFull?: boolean
+  /** Whether the node's clock is behind its time floor. Absent if it is not. */
+  readonly isClockBehind?: boolean
   /** Why the TPM may not unlock this manager after a restart (`--unlock-tpm`). */
   readonly unlockProblem?: string
   /** Lists the SPIFFE identities of the node's tasks that peers will not accept. */

@@ -13,7 +13,7 @@ import { putAction, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { acceptUpdate } from './accept-update.ts'
 import { DIGEST_PATTERN, type Catalogue } from './catalogue.ts'
-import { digestsOf, missingChanges, newRevocations } from './catalogue-changes.ts'
+import { bundlePath, isBundleSigned, missingChanges, newRevocations } from './catalogue-changes.ts'
 import { displayName, shortDigest } from './image-paths.ts'
 import { isSignerTrusted, readRepository, timeText, verifyRepository } from './repository.ts'
 import type { Repository } from './repository.ts'
@@ -59,20 +59,8 @@ export interface BundleAcceptance {
   readonly warnings: readonly string[]
 }
 
-export function bundlePath(name: string): string {
-  return `bundles/${name}`
-}
-
 export function manifestDigest(manifest: string): string {
   return `sha256:${createHash('sha256').update(manifest).digest('hex')}`
-}
-
-/** Superseded digests count, because a bundle may arrive after its successor's signature. */
-export function isBundleSigned(
-  { entries }: Catalogue,
-  { name, digest }: Pick<Header, 'name' | 'digest'>,
-): boolean {
-  return digestsOf(entries.get(bundlePath(name))).includes(digest)
 }
 
 /** @throws FAILED_PRECONDITION, INVALID_ARGUMENT */

@@ -9,8 +9,11 @@ import type { Catalogue, Entry } from './catalogue.ts'
 /** Maximum number of signed paths. The library's time to verify grows with its square. */
 export const ENTRIES_MAX = 1_000
 
+/** Bundles leave the rest of the repository to other signatures. */
+const BUNDLED_ENTRIES_MAX = 900
+
 /** Earlier digests that are remembered for a path. The oldest becomes unsigned. */
-const SUPERSEDED_MAX = 32
+export const SUPERSEDED_MAX = 32
 
 /** Removals that are remembered. A stale copy can bring back a path whose removal was dropped. */
 const REMOVALS_MAX = 1_000
@@ -28,13 +31,32 @@ export function withSignature(
   if (catalogue.revoked.has(signature.digest)) {
     throw preconditionError(`digest ${signature.digest} is revoked and cannot be signed again`)
   }
-  const earlier = digestsOf(catalogue.entries.get(path))
-  const entry = superseding({ ...signature, superseded: [] }, earlier)
+  const entry = superseding({ ...signature, superseded: [] }, catalogue.entries.get(path))
   return applyRemovals({ ...catalogue, entries: new Map(catalogue.entries).set(path, entry) })
 }
 
 export function withoutPath(catalogue: Catalogue, path: string, serial: number): Catalogue {
   return applyRemovals({ ...catalogue, removed: new Map(catalogue.removed).set(path, serial) })
+}
+
+/**
+ * Makes room in a repository that is nearly full. It removes the oldest paths that only bundles
+ * have signed, if all of those bundles are too old to be signed themselves.
+ */
+export function withoutOutdatedPaths(catalogue: Catalogue, serial: number): Catalogue {
+  const entries = [...catalogue.entries].toSorted(([, a], [, b]) => a.serial - b.serial)
+  const uses = entries.flatMap(([, { bundles = {} }]) => Object.entries(bundles))
+  const oldestSigned = new Map<string, number>()
+  for (const [name, own] of Map.groupBy(uses, ([bundle]) => bundle)) {
+    const newestFirst = [...new Set(own.map(([, version]) => version))].toSorted((a, b) => b - a)
+    oldestSigned.set(name, newestFirst[SUPERSEDED_MAX] ?? 0)
+  }
+  const isOutdated = ([name, version]: [string, number]): boolean =>
+    version < (oldestSigned.get(name) ?? 0)
+  return entries
+    .filter(([, { bundles }]) => bundles !== undefined && Object.entries(bundles).every(isOutdated))
+    .slice(0, Math.max(0, entries.length - BUNDLED_ENTRIES_MAX))
+    .reduce((result, [path]) => withoutPath(result, path, serial), catalogue)
 }
 
 /** Merges two copies. The result has the lifetime of `base`. */
@@ -48,7 +70,7 @@ export function mergeCatalogues(base: Catalogue, other: Catalogue): Catalogue {
   for (const [path, theirs] of entriesAfter(other, removed)) {
     const ours = entries.get(path) ?? theirs
     const [newer, older] = isNewer(theirs, ours) ? [theirs, ours] : [ours, theirs]
-    entries.set(path, superseding(newer, digestsOf(older)))
+    entries.set(path, superseding(newer, older))
   }
   const revoked = new Map([...other.revoked, ...base.revoked])
   return applyRemovals({ ...base, entries, removed, revoked })
@@ -88,14 +110,34 @@ export function digestsOf(entry: Entry | undefined): string[] {
   return entry === undefined ? [] : [entry.digest, ...entry.superseded]
 }
 
+export function bundlePath(name: string): string {
+  return `bundles/${name}`
+}
+
+/** Superseded digests count, because a bundle may arrive after its successor's signature. */
+export function isBundleSigned(
+  { entries }: Catalogue,
+  { name, digest }: Readonly<Record<'name' | 'digest', string>>,
+): boolean {
+  return digestsOf(entries.get(bundlePath(name))).includes(digest)
+}
+
 function isNewer(a: Entry, b: Entry): boolean {
   if (a.serial !== b.serial) return a.serial > b.serial
   return `${a.signedAt} ${a.digest}` > `${b.signedAt} ${b.digest}`
 }
 
-function superseding(entry: Entry, earlier: readonly string[]): Entry {
-  const [, ...superseded] = new Set([...digestsOf(entry), ...earlier])
-  return { ...entry, superseded: superseded.slice(0, SUPERSEDED_MAX) }
+function superseding({ bundles, ...entry }: Entry, earlier: Entry | undefined): Entry {
+  const [, ...superseded] = new Set([...digestsOf(entry), ...digestsOf(earlier)])
+  const isBundled =
+    bundles !== undefined && (earlier === undefined || earlier.bundles !== undefined)
+  const versions = [...Object.entries(earlier?.bundles ?? {}), ...Object.entries(bundles ?? {})]
+  const latest = Object.fromEntries(versions.toSorted(([, a], [, b]) => a - b))
+  return {
+    ...entry,
+    superseded: superseded.slice(0, SUPERSEDED_MAX),
+    ...(isBundled && { bundles: latest }),
+  }
 }
 
 /** Returns the entries that were signed after the removal of their path, if there was one. */

@@ -25,6 +25,8 @@ const entrySchema = z.object({
   signedAt: time,
   /** The digests that the path was signed for earlier, newest first. */
   superseded: z.array(digest),
+  /** The last version of each bundle that included the path. Absent if it was signed otherwise. */
+  bundles: z.record(z.string(), z.int().positive()).exactOptional(),
 })
 
 const revocationSchema = z.object({ revokedAt: time, reason: z.string().max(200) })

@@ -3,6 +3,7 @@ import { isSwarmError } from '../../base/errors.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Verdict } from '../verdict.ts'
 import type { Catalogue, Entry } from './catalogue.ts'
+import { SUPERSEDED_MAX, bundlePath, isBundleSigned } from './catalogue-changes.ts'
 import { displayName, imagePath, isTagOf, shortDigest } from './image-paths.ts'
 import { expiryProblem, readRepository, type Repository } from './repository.ts'
 
@@ -45,9 +46,30 @@ export function verifyImage(
   if (reason !== undefined) return { kind: 'refused', reason }
   // A site can learn that a tag has moved before it receives the bundle with the new image.
   const isBundled = store.list('bundles').some(({ images }) => images.includes(image.digest))
-  return findSignature(repository, image, {
+  const verdict = findSignature(repository, image, {
     acceptsSuperseded: options.acceptsSuperseded || isBundled,
   })
+  return verdict.kind === 'unsigned' && isInOutdatedBundle(store, repository.catalogue, image)
+    ? { kind: 'signed', signer: 'the bundle that is applied' }
+    : verdict
+}
+
+/**
+ * A site whose updates keep failing still receives their metadata, from which `bundle create`
+ * eventually removes the tags that the site runs.
+ */
+function isInOutdatedBundle(
+  store: Pick<StoreView, 'list'>,
+  catalogue: Catalogue,
+  image: ImageToVerify,
+): boolean {
+  const applied = store.list('bundles').flatMap((bundle) => [bundle, bundle.previous ?? bundle])
+  const isOutdated = applied.some((bundle) => {
+    const { serial = 0 } = catalogue.entries.get(bundlePath(bundle.name)) ?? {}
+    if (!bundle.images.includes(image.digest) || catalogue.revoked.has(bundle.digest)) return false
+    return serial > bundle.version + SUPERSEDED_MAX && !isBundleSigned(catalogue, bundle)
+  })
+  return isOutdated && [...catalogue.removed.keys()].some((path) => isTagOf(path, image.name))
 }
 
 /**

@@ -21,8 +21,8 @@ import type { Volume, VolumeCopy } from '../../store/specs/local-volume.ts'
 import type { CopyState, KeptVolume } from '../copy-state.ts'
 import { saveIdentities, type IdentityEntry } from '../identity-file.ts'
 import { applyPatches, type FilePatch } from './file-patches.ts'
-import { removeTree } from './remove-tree.ts'
 import { treeFingerprint } from './tree-listing.ts'
+import { discardTree } from '../../host/clean-ups.ts'
 
 export interface Installation {
   readonly name: string
@@ -106,7 +106,7 @@ async function finishAll(
     for (const installation of installations) await finish(state, installation, scan)
     await removeDurably(journal)
   })
-  for (const name of names) await rm(state.path(name, 'incoming'), { recursive: true, force: true })
+  for (const name of names) await discardTree(state, state.path(name, 'incoming'))
 }
 
 /** The missing part of a patch file would be written to the volume as zeros. */
@@ -138,7 +138,7 @@ async function finish(
   // Otherwise the next container would copy its image's files over the volume.
   await removeDurably(join(state.root, '.unfinished', name))
   // This comes before the scan, because it changes the ctime of each file that was reused.
-  await removeTree(paths.discarded)
+  await discardTree(state, paths.discarded)
   const fingerprint = await (scan?.(name) ?? treeFingerprint(paths.volume))
   await state.mark(name, { ...copy, fingerprint })
   await saveIdentities(state.path(name, 'identity'), identities)

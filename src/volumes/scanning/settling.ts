@@ -4,6 +4,9 @@
  * mapping to a page that is already dirty. A stamp is therefore kept only if the file had last
  * changed well before the scan, and its pages were written back before it was read. The next write
  * to such a file faults and changes its ctime.
+ *
+ * After the clock has gone back, older files have a ctime in the future. No write can get that
+ * ctime either, so their stamps count as well, but only until the clock comes close to it.
  */
 import { statfs } from 'node:fs/promises'
 import type { Clock } from '../../base/clock.ts'
@@ -26,6 +29,7 @@ export const NO_CUTOFF_NS = -(2n ** 100n)
 export class Settling {
   /** The latest ctime that can be trusted. */
   readonly cutoffNs: bigint
+  readonly isAhead: IsAhead
   readonly #clock: Clock
   readonly #flush: Lazy<void>
   readonly #wallOffsetMs: number
@@ -34,6 +38,7 @@ export class Settling {
 
   private constructor(clock: Clock, root: string, canSettle: boolean) {
     this.#clock = clock
+    this.isAhead = aheadOf(clock)
     this.#flush = new Lazy(() => syncFileSystems([root]))
     this.#wallOffsetMs = clock.wallMs() - clock.monotonicMs()
     this.cutoffNs = canSettle ? toNanoseconds(clock.wallMs() - SETTLE_MS) : NO_CUTOFF_NS
@@ -48,17 +53,17 @@ export class Settling {
     return new Settling(clock, root, !isUrgent && (await tracksWrites(root)))
   }
 
-  /** Whether the files up to the cutoff that were passed to `beforeRead` have settled. */
+  /** Whether the files passed to `beforeRead` have settled, if they are old enough or ahead. */
   get hasSettled(): boolean {
-    return this.#hasFlushed && !this.#wasClockSetBack
+    return this.#hasFlushed && !this.#checkSetBack()
   }
 
   /** Call before reading files. Returns the same list. */
   async beforeRead(files: readonly FileInfo[]): Promise<readonly FileInfo[]> {
-    const offsetMs = this.#clock.wallMs() - this.#clock.monotonicMs()
-    // New writes could then get a ctime before the cutoff.
-    this.#wasClockSetBack ||= offsetMs < this.#wallOffsetMs - CLOCK_JITTER_MS
-    if (files.some(({ type, ctimeNs }) => type === 'file' && ctimeNs <= this.cutoffNs)) {
+    this.#checkSetBack()
+    const maySettle = (file: FileInfo): boolean =>
+      file.ctimeNs <= this.cutoffNs || (this.cutoffNs !== NO_CUTOFF_NS && this.isAhead(file))
+    if (files.some((file) => file.type === 'file' && maySettle(file))) {
       await this.#flush.get()
       this.#hasFlushed = true
     }
@@ -67,9 +72,29 @@ export class Settling {
 
   /** Describes a file that has been read. */
   toScan(file: FileInfo, segments: FileScan['segments']): FileScan {
-    const isSettled = this.hasSettled && file.ctimeNs <= this.cutoffNs
-    return isSettled ? { stamp: stampOf(file), segments } : { segments }
+    const isAhead = this.isAhead(file)
+    const isSettled = this.hasSettled && (isAhead || file.ctimeNs <= this.cutoffNs)
+    return isSettled ? { stamp: markedStamp(file, isAhead), segments } : { segments }
   }
+
+  /** Once the clock has gone back, new writes may look old, and recent ones may look ahead. */
+  #checkSetBack(): boolean {
+    const offsetMs = this.#clock.wallMs() - this.#clock.monotonicMs()
+    return (this.#wasClockSetBack ||= offsetMs < this.#wallOffsetMs - CLOCK_JITTER_MS)
+  }
+}
+
+/** Whether a file's ctime is well ahead of the clock. */
+export type IsAhead = (file: FileInfo) => boolean
+
+/** The clock is read each time, because a file may be written during a long scan. */
+export function aheadOf(clock: Clock): IsAhead {
+  return ({ ctimeNs }) => ctimeNs > toNanoseconds(clock.wallMs() + SETTLE_MS)
+}
+
+/** The mark keeps a stamp from matching once the clock has reached the ctime. */
+export function markedStamp(file: FileInfo, isAhead: boolean): string {
+  return isAhead ? `${stampOf(file)} ahead` : stampOf(file)
 }
 
 /** Whether the file system sets the ctime at the first write to a clean page of a mapping. */

@@ -6,6 +6,7 @@
  */
 import { createCipheriv, randomBytes, type CipherChaCha20Poly1305 } from 'node:crypto'
 import type { FileInfo } from '../../host/files/file-inspection.ts'
+import type { IsAhead } from './settling.ts'
 import type { FileBatch } from './tree-walk.ts'
 
 export const CHECKSUM_KEY_BYTES = 32
@@ -39,6 +40,7 @@ export class KeyedChecksum {
 
 export class TreeChecksum {
   readonly cutoffNs: bigint
+  readonly #isAhead: IsAhead
   readonly #key: Buffer
   // Each kind of data has its own stream, so that the result does not depend on the batches.
   readonly #records: KeyedChecksum
@@ -46,8 +48,9 @@ export class TreeChecksum {
   readonly #contents: KeyedChecksum
   #isComplete = true
 
-  constructor(cutoffNs: bigint, key: Buffer = randomBytes(CHECKSUM_KEY_BYTES)) {
+  constructor(cutoffNs: bigint, isAhead: IsAhead, key: Buffer = randomBytes(CHECKSUM_KEY_BYTES)) {
     this.cutoffNs = cutoffNs
+    this.#isAhead = isAhead
     this.#key = key
     this.#records = new KeyedChecksum(key)
     this.#names = new KeyedChecksum(key)
@@ -55,13 +58,13 @@ export class TreeChecksum {
   }
 
   /** Starts a checksum that can be compared with `proof`. */
-  static like({ cutoffNs, key }: TreeProof): TreeChecksum {
-    return new TreeChecksum(BigInt(cutoffNs), Buffer.from(key, 'base64'))
+  static like({ cutoffNs, key }: TreeProof, isAhead: IsAhead): TreeChecksum {
+    return new TreeChecksum(BigInt(cutoffNs), isAhead, Buffer.from(key, 'base64'))
   }
 
   /** Whether the file's attributes and content must have been read before it is added. */
-  isRecent({ ctimeNs }: FileInfo): boolean {
-    return ctimeNs > this.cutoffNs
+  isRecent(file: FileInfo): boolean {
+    return file.ctimeNs > this.cutoffNs && !this.#isAhead(file)
   }
 
   add({ prefix, files }: FileBatch): void {
@@ -71,6 +74,8 @@ export class TreeChecksum {
       writeRecord(records, offset, file)
       offset += RECORD_BYTES
       text += `${prefix}${file.name}\0${file.type}${file.linkPath}\0`
+      // The checksum must differ once the clock has reached the ctime.
+      if (this.#isAhead(file)) text += '\0'
       if (!this.isRecent(file)) continue
       if (file.xattrs.size > 0) text += JSON.stringify([...file.xattrs])
       if (file.content !== undefined) this.#contents.add(file.content)

@@ -12,6 +12,7 @@ import { EntryListBuilder } from './entry-list.ts'
 import type { Entry } from './entry.ts'
 import { decodeManifest, encodeManifest } from './manifest.ts'
 import { KEY_LENGTH, keyOf, splitIntoChunks } from './segments.ts'
+import { tracksWrites } from './settling.ts'
 import { TreeChecksum } from './tree-checksum.ts'
 import { VolumeScanner } from './volume-scanner.ts'
 import { walkTree, type FileBatch } from './tree-walk.ts'
@@ -113,11 +114,46 @@ test('a recent file that is too large to read in a batch has to be scanned', asy
   t.false(await scanner.isUnchanged(URGENT))
 })
 
+test('files from the future are read once, and again when the clock reaches them', async (t) => {
+  const root = makeTree(t)
+  fs.writeFileSync(join(root, 'large'), Buffer.alloc(SMALL_FILE_BYTES + 1, 1))
+  let behindMs = 3_600_000
+  const clock = { ...systemClock, wallMs: () => Date.now() - behindMs }
+  const scanner = await VolumeScanner.open(clock, { root, scanFile: `${root}.none` })
+  const readsAll = async (isUrgent: boolean): Promise<boolean> => {
+    let bytes = 0
+    await scanner.scan({ ...URGENT, isUrgent, onRead: (count) => (bytes += count) })
+    return bytes > SMALL_FILE_BYTES
+  }
+  const isTracked = await tracksWrites(root)
+  t.deepEqual([await readsAll(true), await readsAll(false)], [true, true])
+  t.is(await readsAll(true), !isTracked)
+  t.is(await scanner.isUnchanged(URGENT), isTracked)
+  fs.writeFileSync(join(root, 'b'), 'more rows')
+  t.false(await scanner.isUnchanged(URGENT))
+  t.is(await readsAll(false), !isTracked)
+  // A write in the tick of the old ctime may have happened since.
+  behindMs = -3_600_000
+  t.false(await scanner.isUnchanged(URGENT))
+  t.true(await readsAll(true))
+})
+
+test('a file does not settle if the clock goes back while it is read', async (t) => {
+  const root = makeTree(t)
+  let behindMs = 3_600_000
+  const clock = { ...systemClock, wallMs: () => Date.now() - behindMs }
+  const scanner = await VolumeScanner.open(clock, { root, scanFile: `${root}.none` })
+  fs.writeFileSync(join(root, 'large'), Buffer.alloc(SMALL_FILE_BYTES + 1, 1))
+  const onRead = (count: number): void => void (count > SMALL_FILE_BYTES && (behindMs *= 2))
+  await scanner.scan({ ...URGENT, isUrgent: false, onRead })
+  t.false(await scanner.isUnchanged(URGENT))
+})
+
 test('the checksum of a tree notices a write that leaves a recent ctime as it was', async (t) => {
   const batches: FileBatch[] = []
   await walkTree(makeTree(t), { visit: (batch) => void batches.push(batch) })
   const checksumWith = (change: Partial<FileInfo>): string | undefined => {
-    const checksum = new TreeChecksum(0n, Buffer.alloc(32))
+    const checksum = new TreeChecksum(0n, () => false, Buffer.alloc(32))
     for (const batch of batches) {
       const files = batch.files.map((file) => ({
         ...file,

@@ -24,9 +24,10 @@ import type { StoredScan, VolumeSummary } from './scan-file.ts'
 import { ScannedFiles, type FileScan, type ScannedSegment } from './scanned-files.ts'
 import { SEGMENT_BYTES, byIndex, chunksOf, keyOf, readAt, segmentLength } from './segments.ts'
 import { splitIntoChunks, type Segment } from './segments.ts'
-import { NO_CUTOFF_NS, Settling, toNanoseconds, tracksWrites } from './settling.ts'
+import { NO_CUTOFF_NS, Settling, aheadOf, markedStamp } from './settling.ts'
+import { toNanoseconds, tracksWrites } from './settling.ts'
 import { KeyedChecksum, TreeChecksum, type TreeProof } from './tree-checksum.ts'
-import { inodeKey, listTree, stampOf } from './tree-listing.ts'
+import { inodeKey, listTree } from './tree-listing.ts'
 import type { ListOptions, Segments, TreeCounts } from './tree-listing.ts'
 import { walkTree, type FileBatch } from './tree-walk.ts'
 
@@ -110,9 +111,12 @@ export class VolumeScanner {
     const proof = this.#proof
     if (proof === undefined) return false
     const settling = await Settling.begin(this.#clock, this.#paths.root, options)
-    const same = TreeChecksum.like(proof)
+    const same = TreeChecksum.like(proof, settling.isAhead)
     /** Spares the next check the files that have settled in the meantime. */
-    const next = settling.cutoffNs > same.cutoffNs ? new TreeChecksum(settling.cutoffNs) : undefined
+    const next =
+      settling.cutoffNs > same.cutoffNs
+        ? new TreeChecksum(settling.cutoffNs, settling.isAhead)
+        : undefined
     await walkTree(this.#paths.root, {
       signal: options.signal,
       select: (files) => settling.beforeRead(files.filter((file) => same.isRecent(file))),
@@ -138,7 +142,9 @@ export class VolumeScanner {
     const pass = { ...options, before, settling, buffer: Buffer.allocUnsafeSlow(SEGMENT_BYTES) }
     const checksum = new TreeChecksum(
       settling.cutoffNs > this.#cutoffNs ? settling.cutoffNs : this.#cutoffNs,
+      settling.isAhead,
     )
+    const stampOf = (file: FileInfo): string => markedStamp(file, settling.isAhead(file))
     const needsReading = (file: FileInfo): boolean =>
       checksum.isRecent(file) ||
       (file.type === 'file' &&
@@ -166,12 +172,14 @@ export class VolumeScanner {
     this.#isScanSaved = false
     const isTracked = await tracksWrites(this.#paths.root)
     const cutoffNs = isTracked ? toNanoseconds(this.#clock.wallMs()) : NO_CUTOFF_NS
+    const isAhead = aheadOf(this.#clock)
     return await this.#update(
       (file, _, { prefix }) => {
         const segments = findFile(prefix + file.name)?.segments
-        return segments && (isTracked ? { stamp: stampOf(file), segments } : { segments })
+        const stamp = markedStamp(file, isAhead(file))
+        return segments && (isTracked ? { stamp, segments } : { segments })
       },
-      { checksum: new TreeChecksum(cutoffNs) },
+      { checksum: new TreeChecksum(cutoffNs, isAhead) },
     )
   }
 

@@ -10,7 +10,7 @@ import type { Arguments } from '../../parser/arguments.ts'
 const NODE_LOCAL: ReadonlySet<string> = new Set(
   `run, start, stop, restart, kill, rm, wait, rmi, image rm, image prune, builder prune,
   network prune, volume create, volume prune, registry password, info, version, system info,
-  system df, system dial-stdio, swarm init, swarm join, swarm leave, swarm restore, swarm unlock,
+  system dial-stdio, swarm init, swarm join, swarm leave, swarm restore, swarm unlock,
   task hold, task release, task take-over`.split(/,\s+/),
 )
 
@@ -23,6 +23,7 @@ export function isNodeLocal(command: string, args: Arguments): boolean {
       return args.positionals.length === 0
     case 'network create':
       return args.has('scope') ? args.text('scope') === 'local' : args.text('driver') === 'bridge'
+    case 'system df':
     case 'volume ls':
       return !args.flag('all-nodes')
     case 'volume inspect':

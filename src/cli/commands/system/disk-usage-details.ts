@@ -59,6 +59,7 @@ export async function printDetails(
   context: CommandContext,
   args: Arguments,
   usage: DiskUsageJson,
+  origin: { readonly Node?: string } = {},
 ): Promise<void> {
   const nowMs = context.now()
   const rows: Readonly<Record<string, readonly Row[]>> = {
@@ -67,7 +68,8 @@ export async function printDetails(
     Volumes: volumeRows(usage),
     BuildCache: cacheRows(usage, nowMs),
   }
-  if (args.text('format') !== 'table' && (await printObject(context, args, rows))) return
+  if (args.text('format') !== 'table' && (await printObject(context, args, { ...origin, ...rows })))
+    return
   const tables = Object.entries(TABLES).map(([kind, { title, columns }]) => {
     return `${title}:\n\n${tableText(rows[kind] ?? [], Object.entries(columns))}`
   })

@@ -20,9 +20,11 @@ export class TestRepository {
   /** The environment of a user's own restic. */
   readonly env = { ...toolEnvironment(), RESTIC_REPOSITORY: this.path, RESTIC_PASSWORD: 'secret' }
   skippedMs = 0
+  floorMs = 0
   readonly #clock: Clock = {
     monotonicMs: () => systemClock.monotonicMs() + this.skippedMs,
     wallMs: () => systemClock.wallMs(),
+    floorMs: () => this.floorMs,
     after: (delayMs, callback) => systemClock.after(delayMs, callback),
   }
 

@@ -7,7 +7,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Duplex } from 'node:stream'
 import { SwarmError, isSwarmError } from '../../../base/errors.ts'
@@ -22,6 +22,7 @@ import { CAPABILITIES } from './confinement.ts'
 import { findBuildah, type Installation } from './installation.ts'
 import { HOOK_DESCRIPTOR, runtimeScript, serveHooks, type RuntimeHooks } from './runtime-hooks.ts'
 import { BuildahStorage } from './storage.ts'
+import { removeTree } from '../../../host/files/tree-removal.ts'
 
 /**
  * Runs inside the namespaces. When memory runs out, the kernel must kill the build rather than the
@@ -151,8 +152,9 @@ export class Buildah {
 
   /** Removes what an interrupted command left in the storage, and all temporary files. */
   async cleanUp(): Promise<void> {
-    await remove(join(this.directory, 'run'))
-    for (const path of await this.#temporaryFiles()) if (!isCacheMounts(path)) await remove(path)
+    await removeTree(join(this.directory, 'run'))
+    for (const path of await this.#temporaryFiles())
+      if (!isCacheMounts(path)) await removeTree(path)
     await removeBuildCgroup(this.directory)
     if (await this.storage.hasContainers()) await this.run(['rm', '--all'])
   }
@@ -177,7 +179,7 @@ export class Buildah {
 
   /** Deletes all images and cache mounts. It works on a full disk, and without Buildah. */
   async erase(): Promise<void> {
-    for (const name of ['storage', 'run', 'tmp']) await remove(join(this.directory, name))
+    for (const name of ['storage', 'run', 'tmp']) await removeTree(join(this.directory, name))
   }
 
   async #temporaryFiles(): Promise<readonly string[]> {
@@ -273,8 +275,4 @@ function failureText(code: number | null, errors: string): string {
 
 function isCacheMounts(path: string): boolean {
   return path.slice(path.lastIndexOf('/') + 1).startsWith(CACHE_MOUNTS)
-}
-
-function remove(path: string): Promise<void> {
-  return rm(path, { recursive: true, force: true })
 }

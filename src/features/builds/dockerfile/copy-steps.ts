@@ -5,6 +5,7 @@ import { parseList, workingDirectoryOf } from './stage-state.ts'
 import type { Step } from './stages.ts'
 import { EMPTY_DIRECTORY, type Destination, type StepFiles } from './step-files.ts'
 import { expandDocument, expandWord, quoteWord, splitAssignment } from './variables.ts'
+import { withTimeLimit } from '../../../base/time-limit.ts'
 
 export const GIT_URL = /^(?:git@|git:\/\/|ssh:\/\/|https?:\/\/.+\.git(?:#|$))/
 const REMOTE = /^(?:git@|(?:https?|git|ssh):\/\/)/
@@ -59,8 +60,9 @@ export function rewriteWorkdir({ settings, instruction }: Step, files: StepFiles
 
 /** @throws INVALID_ARGUMENT */
 export async function rewriteCopy(step: Step, files: StepFiles): Promise<string[]> {
-  const { sources, destination } = copyPaths(step)
-  const flags = copyFlags(step, sources)
+  const subject = `Dockerfile line ${step.instruction.line}`
+  const { sources, destination } = withTimeLimit(subject, () => copyPaths(step))
+  const flags = withTimeLimit(subject, () => copyFlags(step, sources))
   const batches: Batch[] = []
   const add = (command: string, source: string): void => {
     const last = batches.at(-1)
@@ -75,7 +77,9 @@ export async function rewriteCopy(step: Step, files: StepFiles): Promise<string[
   }
   for (const document of step.instruction.hereDocuments) {
     const written = contentOf(document)
-    const content = document.isQuoted ? written : expandDocument(written, step.scope)
+    const content = document.isQuoted
+      ? written
+      : withTimeLimit(subject, () => expandDocument(written, step.scope))
     add('COPY --from=generated', files.generate(document.name, { content, mode: 0o644 }))
   }
   return batches.map((batch) =>

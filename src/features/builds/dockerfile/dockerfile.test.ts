@@ -79,6 +79,15 @@ test('variables and quotes are expanded as in Docker', (t) => {
   }
 })
 
+test('a pattern with many stars is matched without backtracking', (t) => {
+  const value = 'a'.repeat(200)
+  const scope = { variables: new Map([['A', value]]), escape: '\\', line: 1 }
+  const stars = '*a'.repeat(30)
+  for (const change of [`#${stars}b`, `##${stars}b`, `%b${stars}`, `%%${stars}b`, `//${stars}b/x`])
+    t.is(expandWord(`\${A${change}}`, scope), value)
+  t.is(expandWord(`\${A//${stars}/x}`, scope), 'x')
+})
+
 test('a plan names the images of the needed stages, each for its platform', (t) => {
   const text = `
     ARG VERSION=1 TOOLS
@@ -305,6 +314,8 @@ test('a mistake or a feature that Buildah lacks is reported with its line', asyn
     'FROM a\nENV A': /line 2: expected ENV NAME=VALUE/,
     'FROM a\nRUN --mount=type=cache true': /line 2: --mount needs a target/,
     [`ARG A=ab${'\nARG A=$A$A'.repeat(40)}`]: /line 18: a value is longer than the limit/,
+    [`FROM a\nENV A=${'a'.repeat(60_000)}\nLABEL ${'a=$A '.repeat(300)}`]:
+      /line 3: .* 16 MiB in total/,
     'FROM a\nRUN \\\n true\nCOPY --parents a b':
       /line 4: .* does not support COPY --parents; .* 1.40 or later, or .* --builder docker/,
     'FROM a\nRUN --network=none true': /line 2: .* does not support RUN --network/,

@@ -3,6 +3,7 @@
  * the steps that change files, with their variables expanded. Each RUN is preceded by the ENV, USER
  * and WORKDIR that it needs. Those do not reach the image, whose settings come from the plan.
  */
+import { setImmediate } from 'node:timers/promises'
 import { cacheKey } from './cache-keys.ts'
 import { downloads, rewriteCopy, rewriteWorkdir } from './copy-steps.ts'
 import { wrapLine } from './instructions.ts'
@@ -71,6 +72,8 @@ class Rewriter {
     this.#lines.push(`FROM ${this.#files.nameOf(stage.base)} AS ${name}`)
     const origins: number[] = []
     for (const [index, step] of stage.steps.entries()) {
+      // A step may need no I/O, and there can be thousands of them.
+      await setImmediate()
       for (const text of await this.#rewriteStep(stage, step)) {
         this.#lines.push(wrapLine(text, step.instruction.line))
         origins.push(index)

@@ -8,6 +8,7 @@ import type { Dockerfile, Instruction } from './instructions.ts'
 import { parseMount, type Mount } from './mounts.ts'
 import { initialState, nextState, workingDirectoryOf, type StageState } from './stage-state.ts'
 import { expandWord, splitAssignment, type Scope, type Variables } from './variables.ts'
+import { withTimeLimit } from '../../../base/time-limit.ts'
 
 /** The build arguments that RUN steps get without an ARG instruction. */
 const PROXY_ARG = /^(?:https?|ftp|no|all)_proxy$/i
@@ -83,7 +84,7 @@ interface Section {
 
 /** @throws INVALID_ARGUMENT */
 export function planBuild(dockerfile: Dockerfile, options: PlanOptions): BuildPlan {
-  return new Planner(dockerfile, options).plan()
+  return withTimeLimit('Dockerfile', () => new Planner(dockerfile, options).plan())
 }
 
 /** Returns every source of a stage, with the instruction that names it. */
@@ -100,7 +101,7 @@ export function lineageOf(stage: Stage): readonly [Stage, ...Stage[]] {
 }
 
 class Planner {
-  readonly #escape: string
+  readonly #shared: Pick<Scope, 'escape' | 'expanded'>
   readonly #options: PlanOptions
   readonly #sections: Section[] = []
   /** The variables that FROM can use. */
@@ -112,7 +113,7 @@ class Planner {
   #isDraft = false
 
   constructor({ escape, instructions }: Dockerfile, options: PlanOptions) {
-    this.#escape = escape
+    this.#shared = { escape, expanded: { length: 0 } }
     this.#options = options
     const last = instructions.findLast(({ keyword }) => keyword === 'FROM')
     this.#globals = new Map([
@@ -175,7 +176,7 @@ class Planner {
     const triggers = (OnBuild ?? []).map((text) => parseTrigger(text, from.line))
     let state: StageState = { ...inherited, settings, hasOwnCommand: false }
     const steps = [...triggers, ...body].map((instruction): Step => {
-      const scope = { variables: state.variables, escape: this.#escape, line: instruction.line }
+      const scope = { variables: state.variables, ...this.#shared, line: instruction.line }
       try {
         state = this.#apply(state, instruction, scope)
         const step = { instruction, scope, settings: state.settings }
@@ -255,7 +256,9 @@ class Planner {
   }
 
   #declareArgs(instruction: Instruction, args: Map<string, string>): void {
-    for (const [name, text] of splitWords(instruction.rest, this.#escape).map(splitAssignment)) {
+    for (const [name, text] of splitWords(instruction.rest, this.#shared.escape).map(
+      splitAssignment,
+    )) {
       this.#declared.add(name)
       const value =
         this.#options.buildArgs.get(name) ??
@@ -265,7 +268,7 @@ class Planner {
   }
 
   #expand(word: string, { line }: Instruction, variables: Variables): string {
-    return expandWord(word, { variables, escape: this.#escape, line })
+    return expandWord(word, { variables, ...this.#shared, line })
   }
 }
 

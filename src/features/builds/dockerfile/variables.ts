@@ -1,10 +1,18 @@
 /** Expands the variables in the text of a Dockerfile, by the rules of BuildKit. */
 import { dockerfileError } from './instructions.ts'
+import {
+  literalPart,
+  matchEnds,
+  wildcardPart,
+  type PatternPart,
+} from '../../../formats/wildcards.ts'
 
 export type Variables = ReadonlyMap<string, string>
 
 /** Linux's limit for one environment variable. It also stops a value from doubling without end. */
 const VALUE_LENGTH_MAX = 128 * 1024
+/** Bounds the memory that many references to a long value can take. */
+const EXPANDED_LENGTH_MAX = 16 * 1024 ** 2
 
 /** The shell's parameters, such as `$1` and `$@`, count as variables that are not set. */
 const NAME = /\d+|[@*#?$!-]|[\p{L}\d_]*/uy
@@ -15,6 +23,8 @@ export interface Scope {
   readonly escape: string
   /** The line to name in errors. */
   readonly line: number
+  /** Counts the text that variables have produced in the whole Dockerfile. */
+  readonly expanded?: { length: number }
 }
 
 /** Also removes the word's quotes. @throws INVALID_ARGUMENT */
@@ -56,7 +66,7 @@ class Expander {
     for (let character = this.#next(); character !== end; character = this.#next()) {
       if (character === '') throw dockerfileError(line, `a closing ${end} is missing`)
       if (end === "'") result += character
-      else if (character === '$') result += this.#readVariable()
+      else if (character === '$') result += this.#countExpansion(this.#readVariable())
       else if (character === escape) result += (isPattern ? '\\' : '') + this.#readEscaped(end)
       else if (end !== '"' && this.#quotes.includes(character)) result += this.readUntil(character)
       else result += character
@@ -99,20 +109,41 @@ class Expander {
 
   #applyPattern(modifier: string, value: string): string {
     const pattern = this.readUntil(modifier.startsWith('/') ? '/' : '}', true)
-    const source = pattern.replaceAll(/\*+|\\?(.)/gsu, (token, character?: string) => {
-      if (character === undefined) return modifier === '#' ? '.*?' : '.*'
-      return token === '?' ? '.' : `\\u{${character.codePointAt(0)?.toString(16)}}`
-    })
-    if (modifier.startsWith('#')) return value.replace(new RegExp(`^${source}`, 'su'), '')
-    if (modifier === '%') return value.replace(new RegExp(`^(.*)${source}$`, 'su'), '$1')
-    if (modifier === '%%') return value.replace(new RegExp(`${source}$`, 'su'), '')
+    const parts = (pattern.match(/\\?./gsu) ?? []).map((token) =>
+      /^\\./su.test(token) ? literalPart(token.slice(1)) : wildcardPart(token),
+    )
+    const characters = Array.from(value)
+    if (modifier.startsWith('/')) return this.#replace(parts, characters, modifier === '//')
+    const isSuffix = modifier.startsWith('%')
+    const lengths = isSuffix
+      ? matchEnds(parts.toReversed(), characters.toReversed())
+      : matchEnds(parts, characters)
+    const length = lengths.at(modifier.length === 1 ? 0 : -1) ?? 0
+    return characters.toSpliced(isSuffix ? characters.length - length : 0, length).join('')
+  }
+
+  /** Replaces the longest match at the first possible start, and optionally the later ones. */
+  #replace(parts: readonly PatternPart[], characters: string[], replacesAll: boolean): string {
     const replacement = this.readUntil('}')
-    let added = 0
-    return value.replace(new RegExp(source, modifier === '/' ? 'su' : 'gsu'), () => {
-      added += replacement.length
-      this.#checkLength(added)
-      return replacement
-    })
+    // One pass backwards finds every offset at which a match starts.
+    const everywhere = [...characters.keys(), characters.length]
+    const distances = matchEnds(parts.toReversed(), characters.toReversed(), everywhere)
+    let [result, end] = ['', 0]
+    for (const start of distances.map((length) => characters.length - length).toReversed()) {
+      if (start < end) continue
+      result += characters.slice(end, start).join('') + replacement
+      this.#checkLength(result.length)
+      end = matchEnds(parts, characters, [start]).at(-1) ?? start
+      if (!replacesAll) break
+    }
+    return result + characters.slice(end).join('')
+  }
+
+  #countExpansion(text: string): string {
+    const { expanded = { length: 0 }, line } = this.#scope
+    expanded.length += text.length
+    if (expanded.length <= EXPANDED_LENGTH_MAX) return text
+    throw dockerfileError(line, 'the variables expand to more than the limit of 16 MiB in total')
   }
 
   #checkLength(length: number): void {

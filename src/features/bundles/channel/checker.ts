@@ -1,5 +1,4 @@
 /** Checks a channel once: reads its index, decides what to fetch, and starts the update. */
-import { rm } from 'node:fs/promises'
 import { at } from '../../../base/assert.ts'
 import { backoffMs } from '../../../base/backoff.ts'
 import { errorText } from '../../../base/errors.ts'
@@ -11,6 +10,7 @@ import type { Session } from './session.ts'
 import { Setback, isOperational } from './setback.ts'
 import { settingsOf } from './settings.ts'
 import { abandonUpdate, finishUpdate, rollOutRelease, startUpdate } from './update.ts'
+import { removeTree } from '../../../host/files/tree-removal.ts'
 
 /**
  * The delays before an edition is tried again, if that costs a download or a rollback. A refusal is
@@ -63,7 +63,7 @@ export class Checker {
     const { clock, directory } = session.components
     const { edition, channel } = fetch
     if (channel.status.update === undefined && (await this.#isSettled(edition))) {
-      return await rm(directory, { recursive: true, force: true })
+      return await removeTree(directory)
     }
     const key = JSON.stringify([edition, channel.revision])
     const { count, dueMs, message } = this.#retry
@@ -140,7 +140,7 @@ export class Checker {
     const { result, pendingRelease } = session.channel.status
     if (pendingRelease === plan.bundle.digest) await rollOutRelease(session, plan)
     else if (result?.outcome === 'postponed') return false
-    await rm(session.components.directory, { recursive: true, force: true })
+    await removeTree(session.components.directory)
     return true
   }
 }

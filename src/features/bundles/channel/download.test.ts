@@ -18,8 +18,11 @@ import { downloadParts } from './download.ts'
 import { readPiece } from './drive-source.ts'
 import { HttpSource } from './http-source.ts'
 import { publicText } from './settings.ts'
+import { Reclaimer } from '../../../host/reclaimer.ts'
+import { silentLogger } from '../../../base/log.ts'
 
 const CONTENT = randomBytes(50_000)
+const LOGIN_PAGE = '\n<!DOCTYPE html><title>Guest network</title>'
 const { signal } = new AbortController()
 
 async function serve(t: ExecutionContext, listener: RequestListener): Promise<string> {
@@ -34,8 +37,15 @@ function site(t: ExecutionContext, url: string, clock: Clock = systemClock) {
   t.teardown(() => rmSync(directory, { recursive: true }))
   const fetch = httpTransport(systemClock, { environment: {}, certsDirectory: directory })
   const source = new HttpSource({ clock, fetch }, url, { authorization: 'Bearer token' })
+  const diskSpace = new Reclaimer({ clock, log: silentLogger }, directory)
   const download = async (sizeBytes = CONTENT.length, onProgress = () => {}): Promise<Buffer> => {
-    await downloadParts([{ name: 'file', sizeBytes }], { source, directory, signal, onProgress })
+    await downloadParts([{ name: 'file', sizeBytes }], {
+      source,
+      directory,
+      diskSpace,
+      signal,
+      onProgress,
+    })
     return readFileSync(join(directory, 'file'))
   }
   return { source, directory, download }
@@ -68,6 +78,28 @@ for (const [behaviour, status] of [
     t.deepEqual(await download(), CONTENT)
   })
 }
+
+for (const path of ['/file', '/login']) {
+  test(`a login page at ${path} neither refuses a file nor replaces its first part`, async (t) => {
+    const url = await serve(t, (request, response) => {
+      if (request.url !== path) response.writeHead(302, { Location: path }).end()
+      else response.writeHead(200, { 'Content-Type': 'text/html' }).end(LOGIN_PAGE)
+    })
+    const { directory, download } = site(t, url)
+    writeFileSync(join(directory, 'file'), CONTENT.subarray(0, 10))
+    for (const sizeBytes of [CONTENT.length, 20]) {
+      t.like(await t.throwsAsync(download(sizeBytes)), { kind: 'unreachable' })
+      t.deepEqual(readFileSync(join(directory, 'file')), CONTENT.subarray(0, 10))
+    }
+  })
+}
+
+test('a file is accepted from a server that calls everything HTML', async (t) => {
+  const url = await serve(t, (_, response) => {
+    response.writeHead(200, { 'Content-Type': 'text/html' }).end(CONTENT)
+  })
+  t.deepEqual(await site(t, url).download(), CONTENT)
+})
 
 test('the index and a file are bounded by their limits and by the disk', async (t) => {
   const url = await serve(t, (_, response) => void response.write(Buffer.alloc(1_000_000)))

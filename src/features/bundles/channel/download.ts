@@ -2,15 +2,16 @@
  * Copies the parts of a bundle to this node. A partial file is the only state, so a download
  * continues after a restart. The caller verifies the result.
  */
-import { appendFile, mkdir, open, readdir, rm, stat } from 'node:fs/promises'
+import { appendFile, mkdir, open, readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ignoreErrno } from '../../../base/errors.ts'
 import { totalBytes } from '../../../base/numbers.ts'
 import { sizeText } from '../../../formats/size-text.ts'
-import { bytesAboveReserve } from '../../../host/disk-space.ts'
+import type { DiskSpace } from '../../../host/reclaimer.ts'
 import type { PartFile } from './channel-index.ts'
 import { Setback } from './setback.ts'
 import type { Source } from './source.ts'
+import { removeTree } from '../../../host/files/tree-removal.ts'
 
 /** After this many broken connections, the rest of a download is left to the next check. */
 const ATTEMPTS_MAX = 20
@@ -18,6 +19,7 @@ const ATTEMPTS_MAX = 20
 export interface Download {
   readonly source: Source
   readonly directory: string
+  readonly diskSpace: DiskSpace
   readonly signal: AbortSignal
   readonly onProgress: (doneBytes: number) => void
 }
@@ -32,7 +34,7 @@ export async function downloadParts(
   const sizes = await Promise.all(parts.map(({ name }) => sizeOf(join(directory, name))))
   const heldBytes = sizes.reduce((sum, size) => sum + size, 0)
   const missingBytes = totalBytes(parts) - heldBytes
-  const freeBytes = Math.max(0, await bytesAboveReserve(directory))
+  const freeBytes = Math.max(0, await download.diskSpace.reclaim(missingBytes, download))
   if (missingBytes > freeBytes) {
     const supply = `the leader has ${sizeText(freeBytes)} free`
     throw new Setback('postponed', `the download needs ${sizeText(missingBytes)}, but ${supply}`)
@@ -92,6 +94,6 @@ export async function deleteExcept(
   isWanted: (name: string) => boolean,
 ): Promise<void> {
   for (const name of (await readdir(directory).catch(ignoreErrno('ENOENT'))) ?? []) {
-    if (!isWanted(name)) await rm(join(directory, name), { recursive: true, force: true })
+    if (!isWanted(name)) await removeTree(join(directory, name))
   }
 }

@@ -118,6 +118,7 @@ export class Fetch {
     return downloadParts(partsOf(session.name, entry), {
       ...this.#options,
       directory: session.components.directory,
+      diskSpace: session.components.diskSpace,
       onProgress: (doneBytes) => void (session.progress = { ...progress, doneBytes }),
     })
   }

@@ -1,4 +1,5 @@
 /** The leader's loop for one channel. It schedules checks, and finishes interrupted updates. */
+import { flooredTimeMs } from '../../../base/clock.ts'
 import { errorText, invalidArgument } from '../../../base/errors.ts'
 import { parseCron, type NextTime } from '../../../formats/cron.ts'
 import type { LoopBody, NextPass } from '../../../store/loops/loop.ts'
@@ -50,7 +51,7 @@ export class Follower implements LoopBody {
     } finally {
       session.progress = undefined
     }
-    const nowMs = session.context.now()
+    const nowMs = flooredTimeMs(session.components.clock)
     if (session.channel.spec.Paused) return Infinity
     return Math.min(SLEEP_MS_MAX, this.#schedule()(nowMs) - nowMs)
   }
@@ -58,7 +59,7 @@ export class Follower implements LoopBody {
   #isDue(): boolean {
     const { spec, request, status } = this.#session.channel
     if (status.update !== undefined || request.serial > status.answered) return true
-    const nowMs = this.#session.context.now()
+    const nowMs = flooredTimeMs(this.#session.components.clock)
     this.#checkedMs = Math.min(this.#checkedMs, nowMs)
     return !spec.Paused && this.#schedule()(Math.max(this.#checkedMs, nowMs - WINDOW_MS)) <= nowMs
   }
@@ -70,7 +71,7 @@ export class Follower implements LoopBody {
     this.#download = new AbortController()
     const signal = AbortSignal.any([session.components.signal, this.#download.signal])
     const mayApply = (): boolean => {
-      const nowMs = session.context.now()
+      const nowMs = flooredTimeMs(session.components.clock)
       return isRequested ? !request.isDownloadOnly : this.#schedule()(nowMs - WINDOW_MS) <= nowMs
     }
     try {
@@ -80,7 +81,7 @@ export class Follower implements LoopBody {
       if (this.#download.signal.aborted) return
       throw error
     }
-    this.#checkedMs = session.context.now()
+    this.#checkedMs = flooredTimeMs(session.components.clock)
     await session.setStatus(({ status: { answered } }) => {
       return { answered: Math.max(answered, request.serial) }
     })

@@ -2,7 +2,6 @@
  * Gives each channel a loop of its own, so that a slow download or a waiting canary delays no other
  * channel. It also deletes the downloads that this manager no longer needs.
  */
-import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Duplex } from 'node:stream'
 import type { BaseComponents } from '../../../base/components.ts'
@@ -14,9 +13,12 @@ import type { Channel } from '../../../store/tables/channels.ts'
 import type { Activities } from '../methods.ts'
 import { deleteExcept } from './download.ts'
 import type { Follower } from './follower.ts'
+import { removeTree } from '../../../host/files/tree-removal.ts'
+import type { DiskSpace } from '../../../host/reclaimer.ts'
 
 interface Components extends BaseComponents {
   readonly member: SwarmMember
+  readonly diskSpace: DiskSpace
   readonly directory: string
   /** Resolves once the API is listening. */
   readonly listening: Promise<(caller: Caller) => Duplex>
@@ -52,8 +54,7 @@ export class Followers implements LoopBody {
     }
     const channels = store.list('channels')
     await deleteExcept(directory, (name) => channels.some(({ id }) => id === name))
-    if (channels.length === 0 || (raft.leader ?? nodeId) !== nodeId)
-      await rm(directory, { recursive: true, force: true })
+    if (channels.length === 0 || (raft.leader ?? nodeId) !== nodeId) await removeTree(directory)
     for (const channel of channels) {
       const key = channel.meta.createdVersion
       if (!this.#loops.has(key))
@@ -66,8 +67,7 @@ export class Followers implements LoopBody {
     await Promise.all(
       this.#loops.values().map(async ({ handle }) => await handle[Symbol.asyncDispose]()),
     )
-    if (member.store.list('channels').length === 0)
-      await rm(directory, { recursive: true, force: true })
+    if (member.store.list('channels').length === 0) await removeTree(directory)
   }
 
   #add({ id, spec: { Name: name } }: Channel): LoopHandle<Follower> {

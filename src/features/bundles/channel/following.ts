@@ -52,7 +52,7 @@ export function parseLocation(text: string): string {
         'use --credentials-file or --token-file',
     )
   }
-  return `${url.origin}${url.pathname.replace(/\/*$/, '/')}`
+  return `${url.origin}${url.pathname.replace(/(?<!\/)\/*$/, '/')}`
 }
 
 export function accessOf({ Source, Authorization, CA }: FollowRequest): Access {

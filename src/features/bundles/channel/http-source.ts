@@ -4,6 +4,7 @@ import { deadline, rejectOnAbort } from '../../../base/deadline.ts'
 import { hasErrno } from '../../../base/errors.ts'
 import { connectionErrorText } from '../../../image/registry/transport/connection-errors.ts'
 import type { Fetcher } from '../../../image/registry/transport/fetcher.ts'
+import { LOGIN_PAGE, isWebPage } from '../../../image/registry/transport/login-page.ts'
 import { INDEX_NAME, type ChannelIndex } from './channel-index.ts'
 import { Setback } from './setback.ts'
 import type { Access } from './settings.ts'
@@ -42,9 +43,11 @@ export class HttpSource implements Source {
   async *read(name: string, from: number, signal: AbortSignal): AsyncGenerator<Piece> {
     using limit = deadline(this.#components.clock, STALL_MS, name, signal)
     try {
-      const { body, start } = await this.#open(name, from, limit.signal)
+      const { response, start } = await this.#open(name, from, limit.signal)
       let [offset, extendedAt] = [start, start]
-      for await (const data of body ?? []) {
+      for await (const data of response.body ?? []) {
+        if (offset === 0 && isWebPage(response, data))
+          throw new Setback('unreachable', `${name}: the server returned ${LOGIN_PAGE}`)
         yield { offset, data }
         offset += data.length
         if (offset - extendedAt < STALL_BYTES) continue
@@ -65,15 +68,15 @@ export class HttpSource implements Source {
     name: string,
     from: number,
     signal: AbortSignal,
-  ): Promise<{ readonly body: AsyncIterable<Uint8Array> | null; readonly start: number }> {
+  ): Promise<{ readonly response: Response; readonly start: number }> {
     const response = await this.#request(name, signal, {
       ...(from > 0 && { Range: `bytes=${from}-` }),
       ...(name === INDEX_NAME && { 'Cache-Control': 'no-cache' }),
     })
     const { status, headers, body } = response
-    if (status === 200) return { body, start: 0 }
+    if (status === 200) return { response, start: 0 }
     const isRest = headers.get('content-range')?.startsWith(`bytes ${from}-`) === true
-    if (status === 206 && isRest) return { body, start: from }
+    if (status === 206 && isRest) return { response, start: from }
     await Promise.allSettled([body?.cancel()])
     if (from > 0 && (status === 206 || status === 416)) return await this.#open(name, 0, signal)
     const isDenied = status === 401 || status === 403

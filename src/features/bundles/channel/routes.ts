@@ -1,4 +1,5 @@
 /** `/skein/channels`, a Skein extension: manages the channels that the swarm follows. */
+import { flooredTimeMs } from '../../../base/clock.ts'
 import { requireManager, requireWriter } from '../../../api/access/manager.ts'
 import type { ApiComponents } from '../../../api/components.ts'
 import { SwarmError, preconditionError } from '../../../base/errors.ts'
@@ -52,7 +53,7 @@ async function list(
   const channels = store.list('channels').toSorted((a, b) => byName(a.spec.Name, b.spec.Name))
   if (channels.length === 0) return json([])
   const activities = await components.channels().activities.fetch(signal, undefined)
-  const nowMs = components.clock.wallMs()
+  const nowMs = flooredTimeMs(components.clock)
   return json(
     channels.map((each) => channelJson(store, each, { activity: activities?.[each.id], nowMs })),
   )

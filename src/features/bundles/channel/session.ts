@@ -22,6 +22,7 @@ import type { StoreView } from '../../../store/view.ts'
 import type { Activity } from '../methods.ts'
 import { adviceFor } from './problems.ts'
 import { publicText, settingsOf } from './settings.ts'
+import type { DiskSpace } from '../../../host/reclaimer.ts'
 
 const WARNINGS_MAX = 20
 
@@ -30,6 +31,7 @@ const POLL_INTERVAL_MS = 500
 
 export interface SessionComponents extends BaseComponents {
   readonly member: SwarmMember
+  readonly diskSpace: DiskSpace
   /** Aborts when this node stops leading, or the channel is removed. */
   readonly signal: AbortSignal
   readonly connect: (caller: Caller) => Duplex

@@ -50,6 +50,6 @@ export function publicText(text: string, { variables, secrets }: SiteValues): st
         : rest.replaceAll(value, HIDDEN),
     withFileNames(text),
   )
-  const line = redactFailedCommand(redactError(masked)).replaceAll(/\s*\n\s*/g, '; ')
+  const line = redactFailedCommand(redactError(masked)).replaceAll(/(?<!\s)\s*\n\s*/g, '; ')
   return truncate(printableLine(line), MESSAGE_LENGTH_MAX).toWellFormed()
 }

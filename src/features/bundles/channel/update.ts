@@ -44,7 +44,11 @@ export async function startUpdate(
   } = session
   const { digest, manifest } = plan.bundle
   const onProgress = (progress: Session['progress']): void => void (session.progress = progress)
-  for (const warning of await importBundle(context, plan, { signal, onProgress }))
+  for (const warning of await importBundle(context, plan, {
+    signal,
+    onProgress,
+    source: 'channel',
+  }))
     context.warn(warning)
   const { spec, status } = session.channel
   if (spec.Paused && status.update === undefined) throw new CommandError('the channel is paused')
@@ -69,7 +73,13 @@ const SUBMITTED = { phase: 'converging', serviceIds: [], isPartial: false } as c
 /** Resolves to the next phase. */
 async function deploy(session: Session, plan: BundlePlan, id?: string): Promise<UpdatePhase> {
   try {
-    const submission = await deployBundle(session.context, plan, id)
+    const {
+      context,
+      components: { signal },
+    } = session
+    // The images expire if another deployment holds this one up for long.
+    const afterWait = () => importBundle(context, plan, { signal, source: 'channel' })
+    const submission = await deployBundle(context, plan, { id, afterWait })
     if ('serviceIds' in submission)
       return { ...SUBMITTED, serviceIds: needsDeployment(plan) ? submission.serviceIds : [] }
     // The swarm has switched formats since the update began.

@@ -6,8 +6,14 @@ import { existsSync, statSync } from 'node:fs'
 import { isSwarmError } from '../../../base/errors.ts'
 import { encodeHead, openBundle, type Bundle, type Manifest } from '../manifest.ts'
 import { signaturePath } from '../stack-images.ts'
-import { bundlePath, manifestDigest } from '../../../trust/tuf/bundles.ts'
-import { emptyCatalogue, withSignature } from '../../../trust/tuf/catalogue-changes.ts'
+import { manifestDigest } from '../../../trust/tuf/bundles.ts'
+import {
+  bundlePath,
+  emptyCatalogue,
+  withSignature,
+  withoutOutdatedPaths,
+} from '../../../trust/tuf/catalogue-changes.ts'
+import type { Catalogue } from '../../../trust/tuf/catalogue.ts'
 import type { SigningKey } from '../../../trust/tuf/keys.ts'
 import { releasePath } from '../../../trust/tuf/releases.ts'
 import { isSignerTrusted, timeText, verifyRoots } from '../../../trust/tuf/repository.ts'
@@ -87,12 +93,7 @@ export async function signBundle(
     isOffline,
     isGrowing: true,
     minimumLifetimeSeconds: lifetimeSeconds,
-    change: (catalogue, serial) =>
-      targetsOf(manifestOf(serial)).reduce(
-        (result, [path, digest]) =>
-          withSignature(result, path, { digest, serial, signedAt: createdAt }),
-        catalogue,
-      ),
+    change: (catalogue, serial) => withBundle(catalogue, manifestOf(serial)),
   })
   const manifest = manifestOf(version)
   const text = JSON.stringify(manifest)
@@ -103,13 +104,20 @@ export async function signBundle(
   return { manifest, digest: manifestDigest(text), head }
 }
 
-function targetsOf(manifest: Manifest): (readonly [path: string, digest: string])[] {
-  const { name, release = '', content } = manifest
-  return [
+/** Signs a bundle and its contents. */
+export function withBundle(catalogue: Catalogue, manifest: Manifest): Catalogue {
+  const { name, version: serial, createdAt: signedAt, release = '', content } = manifest
+  const targets = [
     ...content.images.map((image) => [signaturePath(image), image.digest] as const),
     ...content.files.map((file) => [releasePath(release, file.name), file.digest] as const),
-    [bundlePath(name), manifestDigest(JSON.stringify(manifest))],
+    [bundlePath(name), manifestDigest(JSON.stringify(manifest))] as const,
   ]
+  const signature = { serial, signedAt, bundles: { [name]: serial } }
+  const signed = targets.reduce(
+    (result, [path, digest]) => withSignature(result, path, { ...signature, digest }),
+    catalogue,
+  )
+  return withoutOutdatedPaths(signed, serial)
 }
 
 /** `trust init --root` needs a manager, which a CI job may not have. */

@@ -21,6 +21,7 @@ export interface ImageImport {
 export interface ImportOptions extends ProgressOptions {
   /** Describes the bundle that this one builds on, for error messages. */
   readonly base?: string | undefined
+  readonly source?: 'channel'
 }
 
 export interface ImagePlan extends PackPlan {
@@ -107,10 +108,10 @@ async function post<Name extends PackRoute>(
   client: ApiClient,
   name: Name,
   body: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
-  { imagePack, base, signal }: ImportOptions & { readonly imagePack: PackSections },
+  { imagePack, base, signal, ...options }: ImportOptions & { readonly imagePack: PackSections },
 ): Promise<Declared<Name, 'response'>> {
   const source = Readable.from(body, { objectMode: false })
-  const query = { base, frameBytes: String(imagePack.frames.sizeBytes) }
+  const query = { base, source: options.source, frameBytes: String(imagePack.frames.sizeBytes) }
   try {
     const response = await client.stream<PackRoute>(name, { source, query, signal })
     return (await json(response)) as Declared<Name, 'response'>

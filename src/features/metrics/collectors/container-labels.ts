@@ -26,7 +26,7 @@ export class ContainerLabels {
       const value = labels[key] ?? ''
       return value === '' ? [] : [[`container_label_${key.replaceAll('.', '_')}`, value]]
     })
-    const image = task.spec.ContainerSpec.Image.replace(/(?<=:[^/@]+)@.*$/, '')
+    const image = task.spec.ContainerSpec.Image.replace(/@(?<=:[^/@]+@).*/s, '')
     this.name = name
     this.common = { id: `/docker/${id}`, name, image, ...Object.fromEntries(exported) }
     this.cpu = { ...this.common, cpu: 'total' }

@@ -42,7 +42,7 @@ function parsePorts(text: string): { from: number; to: number } | undefined {
 function parseSubnet(text: string, refuse: (problem: string) => Error): string {
   const block = parseIpBlock(text) ?? parseIp(text)
   if (block === undefined) {
-    const isName = /^[\w*.-]*[a-z][\w.-]*$/i.test(text)
+    const isName = /^[\w*.-]+$/.test(text) && /[a-z]/i.test(text)
     const problem = isName ? 'is a host name, and rules take only addresses' : 'is not an address'
     throw refuse(`${problem}, such as ${EXAMPLES}`)
   }

@@ -13,6 +13,7 @@ import { WORKLOAD_API_DIRECTORY } from '../../../runtime/shared/task-cleanup.ts'
 import { WORKLOAD_API_MOUNT } from '../../../store/specs/run-options.ts'
 import type { MountSpec } from '../../../store/specs/spec.ts'
 import type { GrpcServer } from './grpc-server.ts'
+import { removeTree } from '../../../host/files/tree-removal.ts'
 
 const MOUNTED_DIRECTORY = 'mount'
 const SOCKET_FILE = 'workload.sock'
@@ -60,5 +61,5 @@ export function hasSocket(taskDirectory: string): boolean {
 
 /** The task must have ended. */
 export function removeSocket(taskDirectory: string): Promise<void> {
-  return rm(join(taskDirectory, WORKLOAD_API_DIRECTORY), { recursive: true, force: true })
+  return removeTree(join(taskDirectory, WORKLOAD_API_DIRECTORY))
 }

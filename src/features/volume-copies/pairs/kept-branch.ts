@@ -2,7 +2,8 @@
 import { defined } from '../../../base/assert.ts'
 import type { Volume } from '../../../store/specs/local-volume.ts'
 import type { VolumeStore } from '../../../volumes/volume-store.ts'
-import { COMMON_COPY_LABEL, KEPT_LABEL, type PairData } from './pair-data.ts'
+import { COMMON_COPY_LABEL, KEPT_LABEL, TAKEOVER_LABEL, takeoverOf } from './kept-labels.ts'
+import type { PairData } from './pair-data.ts'
 
 /** One copy sets all volumes aside in one step, so their times differ by less than this. */
 const SAME_COPY_MS = 60_000
@@ -26,7 +27,7 @@ export async function restoreKeptBranch(
       await data.replaceData(commonMs, async () => {
         for (const kept of branch) {
           const { [KEPT_LABEL]: name = '', ...labels } = kept.labels ?? {}
-          Reflect.deleteProperty(labels, COMMON_COPY_LABEL)
+          for (const key of [COMMON_COPY_LABEL, TAKEOVER_LABEL]) Reflect.deleteProperty(labels, key)
           await volumes.replacements.bringBack(kept, { name, labels }, KEPT_LABEL)
         }
       })
@@ -47,8 +48,11 @@ async function volumesKeptWith(
   )
   const distanceMs = (volume: Volume): number =>
     volume === chosen ? -1 : Math.abs(Date.parse(volume.createdAt) - Date.parse(chosen.createdAt))
+  // A board without a clock battery gives different takeovers the same time.
+  const isFromOtherTakeover = (volume: Volume): boolean =>
+    takeoverOf(volume) > 0 && takeoverOf(chosen) > 0 && takeoverOf(volume) !== takeoverOf(chosen)
   const near = all
-    .filter((volume) => distanceMs(volume) < SAME_COPY_MS)
+    .filter((volume) => distanceMs(volume) < SAME_COPY_MS && !isFromOtherTakeover(volume))
     .toSorted((a, b) => distanceMs(a) - distanceMs(b))
   return names.flatMap((name) => near.find(({ labels }) => labels?.[KEPT_LABEL] === name) ?? [])
 }

@@ -8,10 +8,12 @@ import type {
 import { SwarmError } from '../../../base/errors.ts'
 import { hostnameOf } from '../../../control/volumes/move-text.ts'
 import type { Loops } from '../../../store/loops/loop.ts'
+import type { Backup } from '../../../store/tables/backups.ts'
 import { slotKey, type Task } from '../../../store/tables/tasks.ts'
 import type { PairGuard, PairVerdict } from '../../../volumes/pair-guard.ts'
 import type { PairRequest } from '../messages.ts'
 import { unknownPairError, type RefreshStatus } from '../methods.ts'
+import { removeOldest } from './kept-volumes.ts'
 import type { PairComponents } from './pair-data.ts'
 import { PairRecords } from './pair-records.ts'
 import { PairVolumes, waitFor } from './pair-volumes.ts'
@@ -82,6 +84,13 @@ export class PairCopier implements PairCopies, PairGuard {
   async examine(name: string): ReturnType<PairGuard['examine']> {
     const pair = this.#follow().find(({ data }) => data.names.includes(name))
     return await pair?.examine(name)
+  }
+
+  async reclaimForBackup(backup: Backup, bytes: number, signal: AbortSignal): Promise<void> {
+    const pair = this.#follow().find(({ data }) => slotKey(data.local.pair) === slotKey(backup))
+    if (pair === undefined) return
+    const goal = { targets: [bytes], purpose: 'backup', followsTakeover: false } as const
+    await removeOldest(this.#components, pair.data, { ...goal, backup, signal })
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

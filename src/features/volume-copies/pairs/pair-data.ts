@@ -10,8 +10,10 @@ import { errorText, isSwarmError } from '../../../base/errors.ts'
 import { mismatchText } from '../../../control/volumes/claims.ts'
 import { ageText } from '../../../control/volumes/move-text.ts'
 import { driverOptions, localMounts, volumeNames } from '../../../control/model/task-volumes.ts'
+import type { DiskSpace } from '../../../host/reclaimer.ts'
 import type { Mesh } from '../../../mesh/interfaces.ts'
 import { anchoredPathOf } from '../../../store/specs/compose-mounts.ts'
+import type { Volume } from '../../../store/specs/local-volume.ts'
 import type { MountSpec } from '../../../store/specs/spec.ts'
 import { COPY_AGE_LABEL } from '../../../store/specs/volume-failover.ts'
 import { dataPolicy, type DataPolicy } from '../../../store/specs/data-policy.ts'
@@ -23,24 +25,25 @@ import { isEmpty } from '../../../volumes/identity-file.ts'
 import type { VolumeStore } from '../../../volumes/volume-store.ts'
 import type { PairVolume } from '../methods.ts'
 import type { NodeCopies } from '../node-copies.ts'
+import { KEPT_LABEL, oldestFirst } from './kept-labels.ts'
 import type { PairRecord, PairRecords } from './pair-records.ts'
-
-/** Marks a volume in which a standby has kept diverged data. The value is the original name. */
-export const KEPT_LABEL = 'skein.standby.kept-from'
-/** The time of the last copy that such a volume shares with the other branch (RFC 3339). */
-export const COMMON_COPY_LABEL = 'skein.standby.common-copy'
 
 /** The stored time of an unchanged copy may lag by this share of the maximum age. */
 const STORED_AGE_SHARE = 0.25
 /** A copy is overdue this long after its interval has ended. */
 const OVERDUE_MS = 10 * 60_000
+/** After a boot, the next copy gets this long before it is overdue. */
+const FIRST_COPY_MS = 2 * 60_000
 /** A copy is old this long after its interval has ended. */
 const OLD_MS = 60 * 60_000
+/** The removal of a kept volume is reported for this long, so that the alert outlasts an outage. */
+const REMOVAL_NOTICE_MS = 24 * 60 * 60_000
 
 export interface PairComponents extends BaseComponents {
   readonly nodeId: string
   readonly store: StoreView
   readonly volumes: VolumeStore
+  readonly diskSpace: DiskSpace
   readonly records: PairRecords
   readonly mesh: Pick<Mesh, 'request'>
   readonly loadCopies: () => Promise<NodeCopies>
@@ -55,24 +58,31 @@ export class PairData {
   mountError: string | undefined
   /** The number of copies since the daemon started. */
   copyCount = 0
+  /** Since when the removal of a kept volume has waited for replaceable data to go first. */
+  waitingSinceMs: number | undefined
   readonly #components: PairComponents
+  readonly #startedMs: number
   #local: LocalPair
   /** The task from which {@link names} was read. */
   #taskId: string | undefined
   readonly #empty = new Set<string>()
   #isReplacing = false
-  #kept: readonly string[] = []
+  #kept: readonly Volume[] = []
+  #removal: { readonly text: string | undefined; readonly sinceMs: number }
   /** When the two nodes last had the same data. */
   #taken: { readonly wallMs: number; readonly monotonicMs: number } | undefined
 
   constructor(components: PairComponents, local: LocalPair) {
     const { clock } = components
     this.#components = components
+    this.#startedMs = clock.monotonicMs()
     this.#local = local
     this.names = this.record?.volumes.map(({ name }) => name) ?? []
+    this.#removal = { text: this.record?.removal, sinceMs: clock.monotonicMs() }
     const wallMs = this.record?.takenMs
     if (wallMs === undefined) return
-    // If the wall clock was set back, the age is unknown.
+    // If the wall clock was set back, the age is unknown. The time floor does not help, because it
+    // does not count the time for which this node was off while its partner kept writing.
     const ageMs = clock.wallMs() >= wallMs ? clock.wallMs() - wallMs : Infinity
     this.#taken = { wallMs, monotonicMs: clock.monotonicMs() - ageMs }
   }
@@ -87,15 +97,32 @@ export class PairData {
 
   get policy(): DataPolicy {
     const service = this.#components.store.get('services', this.#local.pair.serviceId)
-    return dataPolicy(service?.spec ?? {})
+    const policy = dataPolicy(service?.spec ?? {})
+    return service === undefined ? { ...policy, removesKept: false } : policy
   }
 
   get takenMs(): number | undefined {
     return this.#taken?.wallMs
   }
 
+  /** Oldest first. */
+  get kept(): readonly Volume[] {
+    return this.#kept.filter(({ name }) => this.versionOf(name) !== undefined)
+  }
+
   get keptAs(): readonly string[] {
-    return this.#kept.filter((name) => this.versionOf(name) !== undefined)
+    return this.kept.map(({ name }) => name)
+  }
+
+  /** Completes the sentence "the node has removed …". */
+  get removal(): string | undefined {
+    const { text, sinceMs } = this.#removal
+    return this.#components.clock.monotonicMs() - sinceMs < REMOVAL_NOTICE_MS ? text : undefined
+  }
+
+  async noteRemoval(text: string): Promise<void> {
+    this.#removal = { text, sinceMs: this.#components.clock.monotonicMs() }
+    await this.save(this.record ?? { turn: 0, volumes: [] })
   }
 
   update(local: LocalPair): void {
@@ -142,14 +169,14 @@ export class PairData {
     const { names } = this
     if (names.length === 0 || this.mountError !== undefined) return
     await volumes.exclusively(names, () => this.examine(names, depth))
-    const kept: string[] = []
+    const kept: Volume[] = []
     for (const name of await volumes.copies.names()) {
       const volume = name.includes('-kept-') ? await volumes.find(name) : undefined
-      if (!names.includes(volume?.labels?.[KEPT_LABEL] ?? '')) continue
+      if (volume === undefined || !names.includes(volume.labels?.[KEPT_LABEL] ?? '')) continue
       await volumes.exclusively([name], () => volumes.identities.read(name))
-      kept.push(name)
+      kept.push(volume)
     }
-    this.#kept = kept
+    this.#kept = kept.toSorted(oldestFirst)
   }
 
   /** Completes the sentence "the node …" if the volume lacks the pair's data. */
@@ -195,12 +222,14 @@ export class PairData {
     const ageMs = this.#ageMs()
     if (copy.state !== 'current') return copy
     if (ageMs <= limitMs + graceMs) {
-      if (ageMs <= this.policy.standbyIntervalMs + OVERDUE_MS) return copy
+      const hasJustStarted = this.#components.clock.monotonicMs() - this.#startedMs < FIRST_COPY_MS
+      if (hasJustStarted || ageMs <= this.policy.standbyIntervalMs + OVERDUE_MS) return copy
       const isConnected = this.#local.partner !== undefined
       const cause = isConnected ? "the primary's task is healthy" : 'the two nodes are connected'
       return { ...copy, error: `the next copy is overdue; check that ${cause}` }
     }
-    const error = `the standby's copy is older than ${COPY_AGE_LABEL}=${ageText(limitMs)}`
+    const verb = ageMs === Infinity ? 'has an unknown age, and may be' : 'is'
+    const error = `the standby's copy ${verb} older than ${COPY_AGE_LABEL}=${ageText(limitMs)}`
     return { ...copy, state: 'stale', error }
   }
 
@@ -215,12 +244,12 @@ export class PairData {
     const wallMs = Math.floor(clock.wallMs() - ageMs)
     this.#taken = { wallMs, monotonicMs: clock.monotonicMs() - ageMs }
     this.copyCount += 1
-    const { takenMs = Infinity, ...stored } = this.record ?? {}
+    const { takenMs = Infinity, removal, ...stored } = this.record ?? {}
     // After a reboot, the standby must not mistake an unchanged copy for an old one.
     const lagMaxMs = this.#local.isPrimary ? Infinity : OLD_MS / 2
     const isRecent =
       Math.abs(wallMs - takenMs) < Math.min(lagMaxMs, this.policy.maxCopyAgeMs * STORED_AGE_SHARE)
-    if (isRecent && isDeepStrictEqual(stored, { turn, volumes })) return
+    if (isRecent && removal === this.removal && isDeepStrictEqual(stored, { turn, volumes })) return
     await this.save({ turn, volumes, takenMs: wallMs })
   }
 
@@ -251,7 +280,7 @@ export class PairData {
     const { records, log } = this.#components
     const { id } = this.#local.pair
     try {
-      await records.save(id, record)
+      await records.save(id, { ...record, removal: this.removal })
     } catch (error) {
       if (!isSwarmError(error, 'STORAGE_FULL')) throw error
       log.warn({ pair: id, err: error }, "could not store the state of a standby's copy")

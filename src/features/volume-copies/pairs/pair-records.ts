@@ -13,9 +13,16 @@ export interface PairRecord {
   readonly volumes: readonly PairVolume[]
   /** A wall-clock time at which both nodes had the same data. Set by the turn's first copy. */
   readonly takenMs?: number | undefined
+  /** Describes the last removal of kept volumes, while it is being reported. */
+  readonly removal?: string | undefined
 }
 
-const schema = z.object({ turn: count(), volumes: pairVolumes(), takenMs: z.number().optional() })
+const schema = z.object({
+  turn: count(),
+  volumes: pairVolumes(),
+  takenMs: z.number().optional(),
+  removal: z.string().optional(),
+})
 
 export class PairRecords {
   readonly #directory: string

@@ -32,7 +32,7 @@ export class PairVolumes implements AsyncDisposable {
   }
 
   get copy(): PairCopy {
-    return { ...this.#side.copy, count: this.data.copyCount }
+    return { ...this.#side.copy, count: this.data.copyCount, removal: this.data.removal }
   }
 
   update(local: LocalPair): void {

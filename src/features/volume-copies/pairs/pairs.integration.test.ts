@@ -67,6 +67,16 @@ test('an unchanged volume is confirmed without a pause or a write', async (t) =>
   t.true(Number(b.copy.takenMs) > takenMs)
 })
 
+test('a copy is not overdue right after both nodes have booted', async (t) => {
+  const { pair, a, b } = await setUp(t)
+  pair.disconnect()
+  pair.skippedMs += 1_200_000
+  for (const node of [a, b]) await node.reboot()
+  t.deepEqual([a.copy.error, b.copy.error], [undefined, undefined])
+  pair.skippedMs += 120_000
+  for (const node of [a, b]) t.regex(String(node.copy.error), /overdue/)
+})
+
 test('the nodes take over in turn, and keep only data that has diverged', async (t) => {
   const { pair, a, b, disks, rows } = await setUp(t, { [COPY_AGE_LABEL]: '1h' })
   disks.write('a/db/table', randomBytes(256 << 10))
@@ -381,6 +391,18 @@ test('the maximum age excludes the delay, and holds through a reboot', async (t)
   t.is(b.copy.state, 'stale')
   await b.reboot()
   t.regex(String(b.copy.error), /older than skein.volumes.max-copy-age/)
+})
+
+test('a copy has an unknown age after the clock has gone back, until the next one', async (t) => {
+  const { pair, b } = await setUp(t, { [COPY_AGE_LABEL]: '1h' })
+  pair.disconnect()
+  pair.skippedMs -= 86_400_000
+  await b.reboot()
+  t.like(b.copy, { state: 'stale' })
+  t.regex(String(b.copy.error), /has an unknown age/)
+  pair.skippedMs += 86_400_000
+  await pair.connect()
+  t.is(b.copy.state, 'current')
 })
 
 test("only the partner may open a session, to update the pair's volumes in this turn", async (t) => {

@@ -4,10 +4,13 @@ import { wallTimeText } from '../../../base/clock.ts'
 import { SwarmError, isSwarmError, preconditionError } from '../../../base/errors.ts'
 import { includes } from '../../../store/specs/volume-version.ts'
 import { EXTRA_WAIT_MAX_MS } from '../../../store/takeover-rule.ts'
+import type { CopyHistory } from '../incoming-volume.ts'
 import type { Message, PairRequest, SessionRequest } from '../messages.ts'
 import { PAIR_METHOD, VOLUMES_MAX } from '../methods.ts'
 import type { NodeCopies } from '../node-copies.ts'
-import { COMMON_COPY_LABEL, KEPT_LABEL, type PairComponents, type PairData } from './pair-data.ts'
+import { COMMON_COPY_LABEL, KEPT_LABEL, TAKEOVER_LABEL, takeoverOf } from './kept-labels.ts'
+import { reclaimForCopy } from './kept-volumes.ts'
+import type { PairComponents, PairData } from './pair-data.ts'
 import { PairSource } from './pair-source.ts'
 
 /** Keeps the command in an error from being cut off. */
@@ -138,16 +141,25 @@ export class StandbySide {
     }
     // A primary that has restarted leaves a session behind, which holds the volumes' locks.
     if (request.type === 'start' && request.step.type === 'receive') this.interrupt()
-    const { takenMs } = data
-    const otherLabels = takenMs === undefined ? {} : { [COMMON_COPY_LABEL]: wallTimeText(takenMs) }
-    const history = { snapshots: data.record?.volumes ?? [], keptLabel: KEPT_LABEL, otherLabels }
     try {
-      return await copies.onRequest(request, this.#owner, history)
+      return await copies.onRequest(request, this.#owner, this.#history())
     } catch (cause) {
       if (!isSwarmError(cause, 'STORAGE_FULL') || data.keptAs.length === 0) throw cause
-      const command = `skein volume rm ${data.keptAs.toSorted().slice(0, KEPT_NAMES_MAX).join(' ')}`
+      const command = `skein volume rm ${data.keptAs.slice(0, KEPT_NAMES_MAX).join(' ')}`
       const advice = `recover any kept data that you need, then run \`${command}\` on that node`
       throw new SwarmError('STORAGE_FULL', `${cause.message}; ${advice}`, { cause })
+    }
+  }
+
+  #history(): CopyHistory {
+    const data = this.#data
+    const { takenMs, kept } = data
+    return {
+      snapshots: data.record?.volumes ?? [],
+      keptLabel: KEPT_LABEL,
+      otherLabels: takenMs === undefined ? {} : { [COMMON_COPY_LABEL]: wallTimeText(takenMs) },
+      takeoverLabels: { [TAKEOVER_LABEL]: String(Math.max(0, ...kept.map(takeoverOf)) + 1) },
+      reclaim: (need, signal) => reclaimForCopy(this.#components, data, need, signal),
     }
   }
 

@@ -6,6 +6,7 @@ import type { CopyRequest, CopyResult } from '../interfaces.ts'
 import { systemClock } from '../../../base/clock.ts'
 import { silentLogger } from '../../../base/log.ts'
 import { systemRandom } from '../../../base/random.ts'
+import { Reclaimer } from '../../../host/reclaimer.ts'
 import { PeerNetwork } from '../../../image/testing/peer-network.ts'
 import type { TaskPlan } from '../../../runtime/executor.ts'
 import { MeshCopier } from '../mesh-copier.ts'
@@ -21,6 +22,7 @@ const SYSTEM = { clock: systemClock, log: silentLogger, random: systemRandom }
 interface TestNode {
   readonly volumes: VolumeStore
   readonly copies: NodeCopies
+  readonly diskSpace: Reclaimer
 }
 
 export class CopyNodes implements AsyncDisposable {
@@ -74,9 +76,11 @@ export class CopyNodes implements AsyncDisposable {
       formerUse: () => undefined,
     }
     const mesh = this.meshOf(name)
+    const diskSpace = new Reclaimer(SYSTEM, directory)
     const copies = await NodeCopies.open({
       ...SYSTEM,
       volumes,
+      diskSpace,
       peers: this.network.node(name),
       access: { index: 0 },
       waitForIndex: () => Promise.resolve(),
@@ -93,7 +97,7 @@ export class CopyNodes implements AsyncDisposable {
       await this.beforePack(request)
       return await this.node(name).copies.onPackRequest(request, from)
     })
-    this.#nodes.set(name, { volumes, copies })
+    this.#nodes.set(name, { volumes, copies, diskSpace })
   }
 
   /** Returns the path of a file, given as `NODE/VOLUME/PATH`. */

@@ -230,6 +230,7 @@ export class PairNode {
       random: systemRandom,
       nodeId: this.id,
       volumes: this.volumes,
+      diskSpace: disks.node(this.id).diskSpace,
       mesh: disks.meshOf(this.id),
       loadCopies: () => Promise.resolve(disks.node(this.id).copies),
       mountsOf: ({ spec }) => spec.ContainerSpec.Mounts ?? [],

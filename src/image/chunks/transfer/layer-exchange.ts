@@ -13,7 +13,6 @@
  *   (`uplink-share.ts`).
  * - Frames shrink on slow or unreliable links, and downloaded chunks survive restarts.
  */
-import { rm } from 'node:fs/promises'
 import { BoundedMap } from '../../../base/bounded-map.ts'
 import { isSwarmError, invalidArgument } from '../../../base/errors.ts'
 import type { LayerTransfer } from '../../fetch-progress.ts'
@@ -38,6 +37,7 @@ import { decompressAll } from './frame.ts'
 import { estimateLayerBytes, serveCostQueries } from './layer-costs.ts'
 import { decodeIndex, uniqueChunkBytes, type LayerIndex } from '../layer-index.ts'
 import { listDirectory } from '../../../base/json-file.ts'
+import { removeTree } from '../../../host/files/tree-removal.ts'
 
 /** The store that receives fetched layers. */
 export interface LayerTarget extends LocalLayers {
@@ -128,7 +128,7 @@ export class LayerExchange {
       // An import keeps its partial layers here too, with an extension.
       const diffId = digestFromHex(name.replace(/\..*/, ''))
       if (this.#partialLayers.has(diffId) || isNeeded(diffId)) continue
-      await rm(`${this.#directory}/${name}`, { recursive: true, force: true })
+      await removeTree(`${this.#directory}/${name}`)
     }
   }
 

@@ -2,7 +2,7 @@
  * A layer that is being downloaded. Chunks that exist in other local layers are reused and the
  * others are fetched. Available chunks can be served to peers during the download.
  */
-import { mkdir, readFile, rm } from 'node:fs/promises'
+import { mkdir, readFile } from 'node:fs/promises'
 import { writeFileDurably } from '../../../base/durable-file.ts'
 import { ignoreErrno } from '../../../base/errors.ts'
 import { sha256, type Digest } from '../../oci/digest.ts'
@@ -16,6 +16,7 @@ import { findChunks } from '../local-chunks.ts'
 import type { ChunkSource, FoundChunks, LocalChunk, LocalLayers } from '../local-chunks.ts'
 import { withReadAhead } from '../stored-layer.ts'
 import { assembleTar } from '../tar-assembly.ts'
+import { removeTree } from '../../../host/files/tree-removal.ts'
 
 /** Collects the chunks of one layer. */
 export class PartialLayer implements ChunkSource {
@@ -64,7 +65,7 @@ export class PartialLayer implements ChunkSource {
     const index = decodeIndex(encoded)
     const storedIndex = await readStoredIndex(directory)
     if (storedIndex === undefined || !Buffer.from(encoded).equals(storedIndex)) {
-      await rm(directory, { recursive: true, force: true })
+      await removeTree(directory)
       await mkdir(directory, { recursive: true, mode: 0o700 })
       await writeFileDurably(`${directory}/index`, encoded)
     }
@@ -159,7 +160,7 @@ export class PartialLayer implements ChunkSource {
   /** Closes the layer and deletes the downloaded chunks. */
   async discard(): Promise<void> {
     await this.#file.close()
-    await rm(this.#directory, { recursive: true, force: true })
+    await removeTree(this.#directory)
   }
 
   /**

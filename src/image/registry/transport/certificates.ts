@@ -7,9 +7,11 @@
 import { X509Certificate, createPrivateKey } from 'node:crypto'
 import { readFile, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { createSecureContext, getCACertificates, type SecureContext } from 'node:tls'
+import { checkServerIdentity, createSecureContext, getCACertificates } from 'node:tls'
+import type { DetailedPeerCertificate, SecureContext, TLSSocket } from 'node:tls'
 import { BoundedMap } from '../../../base/bounded-map.ts'
 import { SwarmError, errorText, systemErrorCode, hasErrno } from '../../../base/errors.ts'
+import { optionalAddon } from '../../../host/addon.ts'
 import { sha256 } from '../../oci/digest.ts'
 
 /** Each context holds a copy of the system's authorities. The oldest one is dropped first. */
@@ -20,6 +22,8 @@ export interface TlsSettings {
   /** Changes whenever the content of the files does. */
   readonly id: string
   readonly context: SecureContext
+  /** Returns the trusted authorities in PEM format. */
+  readonly authorities: () => readonly string[]
 }
 
 export class Certificates {
@@ -40,8 +44,32 @@ export class Certificates {
     const id = sha256(Buffer.from(JSON.stringify([...files])))
     const context = this.#contexts.get(id) ?? createSecureContext(parseFiles(files))
     this.#contexts.set(id, context)
-    return { id, context }
+    return { id, context, authorities: () => parseFiles(files).ca }
   }
+}
+
+/** Makes all of Node's checks of a server's certificate, but at the given time. */
+export function isTrustedAt(
+  socket: TLSSocket,
+  { host, settings, timeMs }: { host: string; settings: TlsSettings; timeMs: number },
+): boolean {
+  const leaf = socket.getPeerCertificate(true)
+  const chain = new Set<DetailedPeerCertificate>().add(leaf)
+  // The loop visits the issuers that it adds. The issuer of a root is the root itself.
+  for (const link of chain)
+    if (Object.hasOwn(link, 'issuerCertificate')) chain.add(link.issuerCertificate)
+  if (checkServerIdentity(host, leaf) !== undefined) return false
+  const presented = [...chain].map(({ raw }) => new X509Certificate(raw).toString())
+  const isValid = optionalAddon<ChainVerifier>()?.isChainValid(
+    Buffer.from(presented.join('\n')),
+    Buffer.from(settings.authorities().join('\n')),
+    Math.floor(timeMs / 1000),
+  )
+  return isValid === true
+}
+
+interface ChainVerifier {
+  isChainValid(chain: Buffer, authorities: Buffer, seconds: number): boolean
 }
 
 /** All trusted authorities, and the client certificate if there is one, in PEM format. */

@@ -66,9 +66,9 @@ interface Client {
   install(file: string, host: string, name: string): string
 }
 
-function newClient(environment: Environment = {}): Client {
+function newClient(environment: Environment = {}, clock: Clock = systemClock): Client {
   const certsDirectory = mkdtempSync(pathOf('certs.d-'))
-  const fetch = httpTransport(systemClock, { environment, certsDirectory })
+  const fetch = httpTransport(clock, { environment, certsDirectory })
   return {
     async get(url, isInsecure = false) {
       const { host } = new URL(url)
@@ -291,3 +291,57 @@ test('a registry that the proxy forbids is unreachable, but a wrong password is 
   t.true(errorFor(403) instanceof UnreachableError)
   t.false(errorFor(407) instanceof UnreachableError)
 })
+
+/** Creates a certificate that is valid in 2080 only. It is self-signed if it is its own issuer. */
+function issueFor2080(name: string, issuer: string, ...extensions: readonly string[]): void {
+  const openssl = (args: string): unknown =>
+    execFileSync('openssl', args.split(' '), { cwd: directory, stdio: 'pipe' })
+  const settings = 'database=index\nrand_serial=yes\nnew_certs_dir=.\ndefault_md=sha256\npolicy=any'
+  writeFileSync(pathOf('index'), '')
+  writeFileSync(pathOf('ca.cnf'), `[ca]\n${settings}\n[any]\ncommonName=supplied\n`)
+  writeFileSync(pathOf('extensions'), extensions.join('\n'))
+  const key = '-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
+  openssl(`req -new ${key} -subj /CN=${name} -keyout ${name}.key -out request`)
+  const signer = `${issuer === name ? '-selfsign' : `-cert ${issuer}.pem`} -keyfile ${issuer}.key`
+  const dates = '-startdate 20800101000000Z -enddate 20810101000000Z'
+  const files = `-in request -extfile extensions -out ${name}.pem`
+  openssl(`ca -batch -notext -config ca.cnf -name ca ${signer} ${dates} ${files}`)
+}
+
+testWithTls(
+  'a clock that is behind the floor excuses only the date of a certificate',
+  async (t) => {
+    const [authority, address] = ['basicConstraints=CA:true', 'subjectAltName=IP:127.0.0.1']
+    const constraint = 'nameConstraints=permitted;IP:127.0.0.2/255.255.255.255'
+    for (const root of ['root', 'unknown']) issueFor2080(root, root, authority)
+    const get = async (chain: readonly string[], floor: string): Promise<string> => {
+      const cert = chain.map((name) => readFileSync(pathOf(`${name}.pem`))).join('')
+      const host = await listen(
+        t,
+        tlsServer({ cert, key: readFileSync(pathOf(`${chain[0]}.key`)) }),
+      )
+      const client = newClient({}, { ...systemClock, floorMs: () => Date.parse(floor) })
+      for (const root of ['root', 'ca']) client.install(`${root}.pem`, host, `${root}.crt`)
+      return await client.get(`https://${host}/`)
+    }
+    issueFor2080('middle', 'root', authority)
+    issueFor2080('good', 'middle', address)
+    t.is(await get(['good', 'middle'], '2080-06-01'), 'hello')
+    for (const floor of ['2020-01-01', '2079-06-01', '2081-06-01'])
+      t.regex(await get(['good', 'middle'], floor), /not.yet.valid.*this node's clock/i, floor)
+    t.is(await get(['server'], '2080-06-01'), 'hello', 'the floor expires nothing')
+
+    issueFor2080('constrained', 'root', authority, constraint)
+    for (const [name, issuer, ...extensions] of [
+      ['untrusted', 'unknown', address],
+      ['self-signed', 'self-signed', address],
+      ['misnamed', 'middle', 'subjectAltName=IP:127.0.0.2'],
+      ['for-clients', 'middle', address, 'extendedKeyUsage=clientAuth'],
+      ['from-a-leaf', 'good', address],
+      ['out-of-range', 'constrained', address],
+    ] as const) {
+      issueFor2080(name, issuer, ...extensions)
+      t.regex(await get([name, issuer, 'middle'], '2080-06-01'), /certificate was refused/, name)
+    }
+  },
+)

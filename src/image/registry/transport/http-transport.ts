@@ -9,12 +9,12 @@ import { Agent, request as httpRequest } from 'node:http'
 import type { ClientRequest, ClientRequestArgs, IncomingMessage } from 'node:http'
 import { isIP, type Socket } from 'node:net'
 import { Readable } from 'node:stream'
-import { connect as connectTls, type ConnectionOptions } from 'node:tls'
+import { connect as connectTls } from 'node:tls'
 import { callbackify } from 'node:util'
-import type { Clock } from '../../../base/clock.ts'
+import { flooredTimeMs, isClockBehind, type Clock } from '../../../base/clock.ts'
 import { abortAfter, rejectOnAbort } from '../../../base/deadline.ts'
 import { isSwarmError } from '../../../base/errors.ts'
-import { Certificates } from './certificates.ts'
+import { Certificates, isTrustedAt, type TlsSettings } from './certificates.ts'
 import { dial } from './dial.ts'
 import type { Fetcher, HttpRequest, RegistryTraffic } from './fetcher.ts'
 import { bareHostname, portOf } from './hosts.ts'
@@ -36,7 +36,12 @@ interface Route {
   readonly url: URL
   readonly proxy: Proxy | undefined
   /** Undefined for plain HTTP. */
-  readonly tls: ConnectionOptions | undefined
+  readonly tls: Tls | undefined
+}
+
+interface Tls {
+  readonly settings: TlsSettings
+  readonly isInsecure: boolean
 }
 
 type Limits = Pick<HttpRequest, 'signal' | 'connectTimeoutMs'>
@@ -89,10 +94,7 @@ class HttpTransport {
       url.protocol === 'https:'
         ? await this.#certificates.settingsFor([url.host, registry.host], request.authorities)
         : undefined
-    const tls = settings && {
-      secureContext: settings.context,
-      rejectUnauthorized: !registry.isInsecure,
-    }
+    const tls = settings && { settings, isInsecure: registry.isInsecure }
     // A proxy forwards plain HTTP itself, and tunnels HTTPS.
     const forwarder = tls === undefined ? proxy : undefined
     const options: PoolOptions = {
@@ -115,7 +117,9 @@ class HttpTransport {
     const socket = await (proxy === undefined
       ? this.#dial(url, limits)
       : this.#openProxied(url, proxy, limits))
-    return tls === undefined ? socket : await startTls(socket, url, tls, limits.signal)
+    return tls === undefined
+      ? socket
+      : await startTls(this.#clock, socket, { url, ...tls }, limits.signal)
   }
 
   async #dial(url: URL, { signal, connectTimeoutMs }: Limits): Promise<Socket> {
@@ -150,7 +154,7 @@ class HttpTransport {
     try {
       const settings =
         url.protocol === 'https:' ? await this.#certificates.settingsFor([url.host]) : undefined
-      const tls = settings && { secureContext: settings.context }
+      const tls = settings && { settings, isInsecure: false }
       const socket = await this.#open({ url, proxy: undefined, tls }, limits)
       return target.protocol === 'https:' ? await tunnel(socket, target, proxy, signal) : socket
     } catch (error) {
@@ -161,17 +165,23 @@ class HttpTransport {
   }
 }
 
+/** If the clock is behind the floor, a certificate that is valid at the floor is accepted too. */
 async function startTls(
+  clock: Clock,
   socket: Socket,
-  url: URL,
-  options: ConnectionOptions,
+  { url, settings, isInsecure }: Tls & { readonly url: URL },
   signal: AbortSignal,
 ): Promise<Socket> {
   const host = bareHostname(url)
+  const usesFloor = !isInsecure && isClockBehind(clock)
+  const options = { secureContext: settings.context, rejectUnauthorized: !isInsecure && !usesFloor }
   const secure = connectTls({ ...options, socket, host, ...(!isIP(host) && { servername: host }) })
   try {
     await once(secure, 'secureConnect', { signal })
-    return secure
+    if (!usesFloor || secure.authorized) return secure
+    if (isTrustedAt(secure, { host, settings, timeMs: flooredTimeMs(clock) })) return secure
+    const code = String(secure.authorizationError)
+    throw Object.assign(new Error(`its certificate was refused (${code})`), { code })
   } catch (error) {
     secure.on('error', () => undefined).destroy()
     throw error

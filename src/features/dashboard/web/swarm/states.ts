@@ -141,6 +141,7 @@ const SEVERE_KINDS: readonly Problem['Kind'][] = [
   'no-leader',
   'site-offline',
   'node-down',
+  'node-cloned',
   'crash-loop',
   'job-failed',
 ]
