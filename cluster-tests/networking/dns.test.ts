@@ -156,11 +156,14 @@ upgradeTest.serial(
       Promise.resolve(swarm.logs().includes('replaced an outdated keeper')),
     )
     t.notRegex(await command(node, 'info'), /in use/)
+    const beforeKill = taskWatch.results
+    t.notRegex(beforeKill, /x.*x/, 'at most the query in flight at the redirection is lost')
     await node.kill('SIGKILL')
     await untilAnswered()
     t.deepEqual(await queryFrom(task, ['web']), { web: ['172.30.9.2'] })
     t.deepEqual(await queryFrom(container, ['box A tcp']), { 'box A tcp': ['172.30.8.2'] })
-    t.notRegex(taskWatch.results, /x.*x/, 'at most the query in flight at the kill is lost')
+    const sinceKill = taskWatch.results.slice(beforeKill.length)
+    t.notRegex(sinceKill, /x.*x/, 'at most the query in flight at the kill is lost')
   },
 )
 

@@ -19,8 +19,13 @@ const UDP = 17
 /** The balancers translate addresses at priority -100, and the first translation wins. */
 const BEFORE_BALANCERS = -110
 
-/** Returns the nftables chain that redirects queries. Both arguments are nft expressions. */
-export function redirectChain(match: {
+/**
+ * Returns the nftables chains that redirect queries. Both arguments are nft expressions.
+ *
+ * A reply from port 53 is dropped if its flow has been deleted. It would start a flow in the
+ * opposite direction, in which the client's later queries count as replies and are not redirected.
+ */
+export function redirectChains(match: {
   readonly bridges: string
   readonly gateways: string
 }): string {
@@ -28,6 +33,10 @@ export function redirectChain(match: {
   return `  chain resolver {
     type nat hook prerouting priority ${BEFORE_BALANCERS}; policy accept;
     iifname ${match.bridges} ${queries} dnat to :${RESOLVER_PORT}
+  }
+  chain stray_answers {
+    type filter hook output priority filter; policy accept;
+    oifname ${match.bridges} ip saddr ${match.gateways} udp sport ${DNS_PORT} ct state new drop
   }`
 }
 

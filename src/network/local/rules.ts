@@ -16,7 +16,7 @@
  */
 import type { IpFamily } from '../../base/ip-block.ts'
 import type { LocalNetwork } from './local-network.ts'
-import { redirectChain } from '../dns/port-redirect.ts'
+import { redirectChains } from '../dns/port-redirect.ts'
 import {
   CLAMP_MSS,
   countRules,
@@ -67,7 +67,7 @@ export function localRules(
     '    type filter hook output priority filter; policy accept;',
     `    oifname ${BRIDGES} ${icmp} type ${redirect} drop`,
     '  }',
-    ...(family === 'ipv4' ? [redirectChain({ bridges: BRIDGES, gateways })] : []),
+    ...(family === 'ipv4' ? [redirectChains({ bridges: BRIDGES, gateways })] : []),
     ...proxyChain(family, networks),
     '  chain leave {',
     '    type nat hook postrouting priority srcnat; policy accept;',

@@ -51,7 +51,7 @@
  * into the tunnel again.
  */
 import { LOCAL_BRIDGE_PREFIX, type KernelNames } from '../../host/kernel-names.ts'
-import { DNS_PORT, redirectChain } from '../dns/port-redirect.ts'
+import { DNS_PORT, redirectChains } from '../dns/port-redirect.ts'
 import { CLAMP_MSS, buildTypedRules, type TypedRules } from '../nft/table-rules.ts'
 import { DATA_PLANE_SETS, type IpFamily, type SetName } from './plane-elements.ts'
 
@@ -64,7 +64,7 @@ const PEER_MAC_SUFFIX = '@ll,80,16'
 /** Builds the base ruleset of a node's table for one address family. */
 export function buildBaseRuleset(names: KernelNames, family: IpFamily): TypedRules<SetName> {
   const { addressType } = FAMILY_SYNTAX[family]
-  const resolver = redirectChain({ bridges: `"${names.bridge}"`, gateways: '@gateways' })
+  const resolver = redirectChains({ bridges: `"${names.bridge}"`, gateways: '@gateways' })
   const chains = [
     buildChains(names, FAMILY_SYNTAX[family]),
     ...(family === 'ipv4' ? [resolver] : []),
