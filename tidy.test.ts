@@ -214,7 +214,7 @@ interface Ban {
   readonly instead: string
 }
 
-/** These build regular expressions from constants, or from input that cannot do harm there. */
+/** Files that build regular expressions from constants, or from input that is harmless there. */
 const BUILDS_EXPRESSIONS = [
   ...['reader-view', 'list-filters', 'info-json', 'live-table', 'ignore-rules', 'bundle-paths'],
   ...['match-path', 'lexer', 'router', 'local-callers', 'selinux', 'gvisor-spec', 'host-checks'],

@@ -157,16 +157,19 @@ diskTest('a label keeps them all', async (t) => {
   t.regex(String(a.copy.error), /not enough disk space/)
 })
 
-diskTest('nothing is removed in vain, and the newest stays for a volume that grows', async (t) => {
-  const { pair, a } = await setUp(t, 'ABC')
-  pair.disks.write('b/db/more', randomBytes(3.2 * TABLE_BYTES))
-  await pair.connect()
-  t.deepEqual(keptRows(pair), ['A', 'B', 'C'])
-  t.regex(String(a.copy.error), /not enough disk space/)
-  pair.disks.write('b/db/more', randomBytes(TABLE_BYTES))
-  await pair.connect()
-  t.deepEqual([keptRows(pair), a.copy.error], [['B', 'C'], undefined])
-})
+diskTest(
+  'nothing is removed if that cannot help, and the newest stays for a volume that grows',
+  async (t) => {
+    const { pair, a } = await setUp(t, 'ABC')
+    pair.disks.write('b/db/more', randomBytes(3.2 * TABLE_BYTES))
+    await pair.connect()
+    t.deepEqual(keptRows(pair), ['A', 'B', 'C'])
+    t.regex(String(a.copy.error), /not enough disk space/)
+    pair.disks.write('b/db/more', randomBytes(TABLE_BYTES))
+    await pair.connect()
+    t.deepEqual([keptRows(pair), a.copy.error], [['B', 'C'], undefined])
+  },
+)
 
 diskTest('a former primary whose disk is completely full becomes the standby', async (t) => {
   const { pair, a, disk } = await setUp(t, 'ABC')

@@ -43,5 +43,5 @@ test('a job keeps running after a boot in 1970, and status reports the clock', a
   await until('two more runs', async () => (await iteration()) >= before.index + 2)
   const { code, stdout } = await skein(node, 'status', '--check')
   t.not(code, 0)
-  t.regex(stdout, /n1 at risk: its clock has gone back/)
+  t.regex(stdout, /n1 at risk: its clock has jumped back/)
 })

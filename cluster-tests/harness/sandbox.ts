@@ -60,7 +60,7 @@ export async function runInSandbox(
   return code === 0
 }
 
-/** In a script that {@link runInSandbox} has started, rejects when the script must end. */
+/** Rejects when the script that {@link runInSandbox} has started must end. */
 export function whenInterrupted(): Promise<never> {
   return new Promise((_, fail) => {
     const interrupt = (): void => fail(new Error('interrupted'))

@@ -100,7 +100,7 @@ export class TaskProgress {
     if (state === 'running' && this.#record.readiness !== undefined) await this.#saveReadiness()
   }
 
-  /** In a crash loop, the steps before the start are worth a commit only if they take a while. */
+  /** The steps before a start in a crash loop are committed only if they take a while. */
   #report({ state }: TaskStatus): void {
     const isBrief = state === 'preparing' || state === 'ready'
     if (this.#record.isBackoff !== true || !isBrief) return this.#components.onTransition()

@@ -1,6 +1,6 @@
 /**
  * Matches patterns with wildcards. A regular expression would backtrack, and could take years for a
- * dozen stars. This follows all alternatives together, so each part reads the text at most once.
+ * dozen stars. This follows all alternatives together, so each part scans the input at most once.
  */
 
 export interface PatternPart {

@@ -382,7 +382,7 @@ test.serial('an inquiry that shares a connection with a link leaves it open', as
 })
 
 test.serial(
-  'a member with two addresses that keeps restarting at new ones is no clone',
+  'a member with two addresses that keeps restarting at new ones is not a clone',
   async (t) => {
     await using observer = await loopbackMesh()
     const privateKeySeed = systemRandom.bytes(32)

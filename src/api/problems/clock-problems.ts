@@ -1,4 +1,4 @@
-/** Finds the nodes whose wall clocks differ from the rest of the swarm, or have gone back. */
+/** Finds the nodes whose wall clocks differ from the rest of the swarm, or have jumped back. */
 import { EARLIEST_TIME_MS, isClockBehind, type Clock } from '../../base/clock.ts'
 import type { ClockOffset } from '../../cluster/interfaces.ts'
 import { durationText } from '../../formats/quantity.ts'
@@ -22,7 +22,7 @@ export function floorProblems(
     SubjectID: id,
     Subject: hostname,
     State: 'at risk',
-    Reason: 'its clock has gone back, so its schedules continue from the last time that it knew',
+    Reason: 'its clock has jumped back, so its schedules continue from the last time that it knew',
     Advice:
       `give ${hostname} a time server, or set its clock with date --set; if the clock is right, ` +
       'delete the file time-floor in its data directory and restart the daemon',

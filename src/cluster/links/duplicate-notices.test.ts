@@ -41,7 +41,7 @@ async function connect() {
   return { clock, nodes, handlers, silent, detect, known }
 }
 
-test('a clone is reported everywhere for as long as its damaged twin keeps reporting', async (t) => {
+test('a clone is reported everywhere while its damaged duplicate keeps reporting', async (t) => {
   const { clock, nodes, known } = await connect()
   for (let reports = 0; reports < 10; reports++) {
     await nodes[0]?.onDamageReport('n1', ADDRESSES[1])

@@ -4,7 +4,7 @@
  * seconds, and it forgets a database that was filled before the leak began.
  */
 
-/** As a part of the node's memory: after this much growth, earlier growth counts half. */
+/** The growth after which earlier growth counts half, as a fraction of the node's memory. */
 const HALF_LIFE = 0.05
 /** Smaller steps add up until they reach this size. */
 const STEP_BYTES = 2 ** 20

@@ -32,7 +32,7 @@ interface NodeJobs {
 
 interface Present {
   readonly wallMs: number
-  /** Copies from before this log index may have been timed by a clock that has gone back since. */
+  /** Copies from before this log index may be timed by a clock that has jumped back since. */
   readonly datedFromIndex: number
 }
 

@@ -59,7 +59,7 @@ export class SideSurvey {
         pid: task.status.container?.pid,
       },
       obstacle: obstacle && shorten(obstacle),
-      // The age is unknown if the clock has gone back.
+      // The age is unknown if the clock has jumped back.
       copyAgeMs:
         copy.takenMs === undefined || copy.takenMs > clock.wallMs()
           ? undefined

@@ -37,7 +37,7 @@ const OWNER_WRITE = 0o200
 interface BuildOptions extends StepContext {
   readonly plan: ChunkPlan
   readonly paths: Readonly<Record<'volume' | 'tree' | 'patches', string>>
-  /** How the new copy may share files with the existing volume. */
+  /** The way in which the new copy may share files with the existing volume. */
   readonly sharing: 'hard links' | 'reflinks' | 'none'
   /** Called before bytes are written. @throws STORAGE_FULL */
   readonly claimSpace: (bytes: number) => Promise<void>

@@ -15,7 +15,7 @@ export const UNIT_MARKER = '# Written by Skein.'
 const DOCKER_SOCKET_LINE = 'Environment=SKEIN_DOCKER_SOCKET=on'
 
 /**
- * Keeps the daemon's code in memory. A unit gets no more protection than its slice has, and
+ * Keeps the daemon's code in memory. A unit's protection is limited to that of its slice, and
  * `system.slice` has none. The root slice would do, but `isServiceUnit` in 0.4.0 needs a named one.
  */
 const MEMORY_PROTECTION = 'MemoryLow=128M'

@@ -5,7 +5,7 @@
  * changed well before the scan, and its pages were written back before it was read. The next write
  * to such a file faults and changes its ctime.
  *
- * After the clock has gone back, older files have a ctime in the future. No write can get that
+ * After the clock has jumped back, older files have a ctime in the future. No write can get that
  * ctime either, so their stamps count as well, but only until the clock comes close to it.
  */
 import { statfs } from 'node:fs/promises'
@@ -77,7 +77,7 @@ export class Settling {
     return isSettled ? { stamp: markedStamp(file, isAhead), segments } : { segments }
   }
 
-  /** Once the clock has gone back, new writes may look old, and recent ones may look ahead. */
+  /** Once the clock has jumped back, new writes can seem old, and recent ones in the future. */
   #checkSetBack(): boolean {
     const offsetMs = this.#clock.wallMs() - this.#clock.monotonicMs()
     return (this.#wasClockSetBack ||= offsetMs < this.#wallOffsetMs - CLOCK_JITTER_MS)

@@ -21,7 +21,7 @@ interface Usage {
   cache: number
   faults: number
   kills: number
-  /** How often it ran out of memory at its own limit. */
+  /** The number of times that it ran out of memory at its own limit. */
   ownOoms?: number
 }
 

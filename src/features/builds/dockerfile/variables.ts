@@ -23,7 +23,7 @@ export interface Scope {
   readonly escape: string
   /** The line to name in errors. */
   readonly line: number
-  /** Counts the text that variables have produced in the whole Dockerfile. */
+  /** Counts the characters that variables have produced in the whole Dockerfile. */
   readonly expanded?: { length: number }
 }
 

@@ -393,7 +393,7 @@ test('the maximum age excludes the delay, and holds through a reboot', async (t)
   t.regex(String(b.copy.error), /older than skein.volumes.max-copy-age/)
 })
 
-test('a copy has an unknown age after the clock has gone back, until the next one', async (t) => {
+test('a copy has an unknown age after the clock has jumped back, until the next one', async (t) => {
   const { pair, b } = await setUp(t, { [COPY_AGE_LABEL]: '1h' })
   pair.disconnect()
   pair.skippedMs -= 86_400_000

@@ -17,7 +17,7 @@ const HEADLINES: Readonly<Record<ProblemKind, Headline> & Record<string, Headlin
   'site-offline': (subject, state, site) => `${sitesAre(subject, site)} ${state}`,
   'site-unconfirmed': (subject, _state, site) => `${sitesAre(subject, site)} not responding`,
   'clock-skew': (node) => `The clock of ${node} differs from the others`,
-  'clock-behind': (node) => `The clock of ${node} has gone back`,
+  'clock-behind': (node) => `The clock of ${node} has jumped back`,
   'node-down': (node, state) => `Node ${node} is ${state === 'down' ? state : 'not ready'}`,
   'node-cloned': (node) => `Two machines run as node ${node}`,
   'node-unconfirmed': (node) => `The state of node ${node} is unknown`,
