@@ -1,7 +1,7 @@
 /** Tests which of a real restic's locks are removed, and what happens to an upload without one. */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
-import { rmSync, writeFileSync } from 'node:fs'
+import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import type { ExecutionContext } from 'ava'
@@ -69,6 +69,21 @@ test("a node's own lock is removed as soon as its restic has ended", async (t) =
   t.is(world.files('locks').length, 1, 'another restic does not take the name for its own')
   t.true(await repository.maybeForget([id], { prunes: true }))
   t.deepEqual([...world.files('locks'), ...world.files('data')], [])
+})
+
+test('a prune removes the temporary files of a restic that has ended', async (t) => {
+  const world = new TestRepository(t)
+  const { repository } = await world.openOn('a')
+  await repository.create()
+  const id = await world.upload(repository)
+  const unfinished = ['data/ab', 'index', 'snapshots', 'locks'].map((directory) => {
+    return join(world.path, directory, `${'ab'.repeat(32)}-tmp-123456`)
+  })
+  const foreign = join(world.path, 'index', 'notes-tmp-1')
+  const paths = [...unfinished, foreign]
+  for (const path of paths) writeFileSync(path, 'partial')
+  t.true(await repository.maybeForget([id], { prunes: true }))
+  t.deepEqual(paths.filter(existsSync), [foreign])
 })
 
 test('a lock that cannot be read is removed in the end', async (t) => {

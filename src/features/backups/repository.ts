@@ -1,4 +1,6 @@
 /** The operations on one restic repository, which other nodes may be using at the same time. */
+import { glob, rm } from 'node:fs/promises'
+import { join } from 'node:path'
 import * as z from 'zod'
 import { delay } from '../../base/clock.ts'
 import { flooredTimeMs, isClockBehind, wallTimeText } from '../../base/clock.ts'
@@ -24,6 +26,7 @@ const FORGET_LOCK_ATTEMPTS = 3
 const ABSENT = /config.*(?:no such file|(?:file|specified (?:key|bucket)) does not exist)/
 const LOST_PACK = /^pack \w+: (?:does not exist|unexpected file size)/m
 const LOST_BLOB = /\b(?:blob|id|tree) \S+ not found/
+const TEMPORARY_FILES = `{data/??,index,snapshots,locks}/${'[0-9a-f]'.repeat(64)}-tmp-*`
 
 export interface RepositoryComponents extends ResticComponents {
   readonly random: Random
@@ -113,9 +116,12 @@ export class Repository {
   /** Returns false if the repository is in use. With `prunes`, it also frees the space. */
   async maybeForget(ids: readonly string[], { prunes }: { prunes: boolean }): Promise<boolean> {
     const args = ['forget', '--quiet', ...(prunes ? ['--prune'] : []), ...ids]
+    const unfinished = prunes ? await this.#temporaryFiles() : []
     const result = await this.#runWithLock(args, FORGET_LOCK_ATTEMPTS)
     if (!result.isOk && LOCKED.test(result.errors)) return false
     this.restic.output(result)
+    // The prune had the only lock, so whoever was writing these files before it has ended.
+    for (const path of unfinished) await rm(path, { force: true })
     return true
   }
 
@@ -125,6 +131,16 @@ export class Repository {
     const args = ['restore', ...flags, `--target=${directory}`, `--include=/${name}`, id]
     const result = await this.restic.run(args, { timeoutMs: TRANSFER_TIMEOUT_MS })
     if (!result.isOk || result.errors.includes('ignoring error')) throw this.restic.failure(result)
+  }
+
+  /** restic renames each file once it is complete, and ignores those that a power cut has left. */
+  async #temporaryFiles(): Promise<string[]> {
+    const { location } = this.#components.settings
+    if (location.type !== 'directory') return []
+    const paths: string[] = []
+    for await (const name of glob(TEMPORARY_FILES, { cwd: location.path }))
+      paths.push(join(location.path, name))
+    return paths
   }
 
   async #isIndexed(id: string): Promise<boolean> {

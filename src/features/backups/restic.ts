@@ -175,6 +175,18 @@ const KNOWN_FAILURES: readonly (readonly [RegExp, string])[] = [
     /x509: certificate signed by unknown authority/,
     "the S3 server's certificate is not trusted; append its CA's certificate to the settings",
   ],
+  [
+    /x509: .*current time \S+ is before/,
+    "this node's clock is behind, so the S3 server's certificate is not valid yet; set the clock",
+  ],
+  [
+    /x509: .*current time \S+ is after/,
+    "the S3 server's certificate has expired, or this node's clock is ahead",
+  ],
+  [
+    /difference between the request time and/,
+    "this node's clock is too far from the S3 server's; set the one that is wrong",
+  ],
 ]
 
 /** Explains a failure in one line that has none of the settings' values. */

@@ -163,13 +163,33 @@ test('a node that is cut off neither pushes out nor hides the snapshots after a 
   t.is(chooseSnapshot(snapshots.slice(0, -1), 'db', 'latest').Snapshot.ID, 'a3')
 })
 
-test("a takeover that may still be undone pushes out none of the primary's snapshots", (t) => {
+test('a takeover that may still be undone leaves the primary its count of snapshots', (t) => {
   const next = on('a', 'b')
   const snapshots = repository(on('a'), on('a'), next)
   const expired = (isProvisional: boolean) =>
     expiredSnapshots(snapshots, next, 1, { isProvisional }).map(({ id }) => id)
-  t.deepEqual(expired(true), ['a2'])
+  t.deepEqual(expired(true), ['a2', 'a0'])
   t.deepEqual(expired(false), ['a2', 'a1', 'a0'])
+})
+
+test('snapshots expire even if every backup follows a takeover that may be undone', (t) => {
+  const branches = ['a', 'b', 'c', 'd', 'e']
+  const snapshots = repository(...[1, 2, 3, 4].map((count) => on(...branches.slice(0, count))))
+  const expired = expiredSnapshots(snapshots, on(...branches), 2, { isProvisional: true })
+  t.is(expired.map(({ id }) => id).join(), 'a1,a0')
+})
+
+test("restic's error names the clock if it makes the S3 server unusable", (t) => {
+  const settings = { variables: {}, location: { type: 's3', certificates: '' } } as const
+  const invalid =
+    'x509: certificate has expired or is not yet valid: current time 2026-01-01T00:00:00Z'
+  for (const errors of [
+    `${invalid} is before 2026-06-01T00:00:00Z`,
+    `${invalid} is after 2025-06-01T00:00:00Z`,
+    "The difference between the request time and the server's time is too large.",
+    'The difference between the request time and the current time is too large.',
+  ])
+    t.regex(failureText(errors, settings), /this node's clock/)
 })
 
 test('a primary that has won against a takeover has the latest snapshot again', (t) => {

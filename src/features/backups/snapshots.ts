@@ -97,7 +97,8 @@ export function parseSnapshots(output: string): Snapshot[] {
  * Snapshots of kept volumes are counted separately.
  *
  * While `isProvisional`, the branch may still lose to the one that it was started from, whose
- * snapshots may also be newer than the copy on which it began. It then expires only its own.
+ * snapshots may also be newer than the copy on which it began. Those are then counted
+ * separately. They cannot all stay, because every backup may follow a takeover.
  */
 export function expiredSnapshots(
   earlier: readonly Snapshot[],
@@ -109,13 +110,14 @@ export function expiredSnapshots(
     content.volumes.some((volume) => isSameBranch(volume, saved))
   const own = earlier.filter((snapshot, position) => {
     if (snapshot.isKept !== content.isKept) return false
-    if (isProvisional && !snapshot.volumes.some(isOnBranch)) return false
     return (
       snapshot.service === content.service && leadsTo(content, snapshot, earlier.slice(0, position))
     )
   })
-  const counts = new Map(content.volumes.map(({ id }) => [id, 1]))
+  const ownCounts = new Map(content.volumes.map(({ id }) => [id, 1]))
+  const inheritedCounts = new Map<string, number>()
   return own.toReversed().filter(({ volumes }) => {
+    const counts = isProvisional && !volumes.some(isOnBranch) ? inheritedCounts : ownCounts
     for (const { id } of volumes) counts.set(id, (counts.get(id) ?? 0) + 1)
     const isRelated = volumes.some(({ id }) => content.volumes.some((other) => other.id === id))
     return isRelated && volumes.every(({ id }) => (counts.get(id) ?? 0) > keep)
