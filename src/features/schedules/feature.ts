@@ -29,7 +29,7 @@ export const schedules: Feature = {
         task.nodeId === nodeId
           ? runsHere(task.id)
           : mesh.request(task.nodeId, TASK_RUNNING_METHOD, task.id, { signal })
-      running.use(loops.add(scheduleLoop({ ...base, store, proposer, isRunning })))
+      running.use(loops.add(scheduleLoop({ ...base, nodeId, store, proposer, isRunning })))
     })
     return { components: {} }
   },

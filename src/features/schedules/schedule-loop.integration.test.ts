@@ -37,7 +37,8 @@ class World {
   /** A node's response about a task that the store shows as running. */
   isRunning = (): Promise<boolean> => Promise.resolve(true)
   /** How far the leader's time floor is ahead of its wall clock. */
-  floorAheadMs = -Infinity
+  floorAheadMs = 0
+  leaderId = 'n0'
   #offsetMs = 0
   #loop: AsyncDisposable | undefined
 
@@ -117,6 +118,7 @@ class World {
     }
     return testLoops({ store, clock }).add(
       scheduleLoop({
+        nodeId: this.leaderId,
         store,
         proposer,
         clock,
@@ -403,6 +405,45 @@ test('a job keeps running if the clock shows the same future date at each boot',
     for (const day of [1, 2, 3]) await world.elect(`2090-01-0${day}T03:00Z`)
   }
   t.is(world.started.length, 9)
+})
+
+test('a job is reported if no boot lasts until its time on a clock that is ahead', async (t) => {
+  const world = await World.create(t, NIGHTLY)
+  const lead = async (id: string, time: string, floorHours: number): Promise<void> => {
+    await world.depose()
+    world.leaderId = id
+    world.floorAheadMs = Date.parse(START) + floorHours * 60 * MINUTE_MS - Date.parse(time)
+    await world.elect(time)
+  }
+  for (const hours of [0, 10]) {
+    await lead('n0', '2090-01-01T12:00Z', hours)
+    await lead('n1', '2090-01-01T12:00Z', 1_000 + hours)
+    t.deepEqual(world.problems, [])
+  }
+  const { index } = world.swarm.store
+  await world.pass(2)
+  t.is(world.swarm.store.index, index)
+  await lead('n0', '2090-01-01T12:00Z', 20)
+  t.regex(world.problems.join(), /^schedule-blocked: a run is overdue/)
+  await lead('n0', '2090-01-02T03:00Z', 35)
+  await lead('n1', '2090-01-02T04:00Z', 1_036)
+  t.deepEqual([world.started, world.problems], [['2090-01-02T03:00'], []])
+})
+
+test('a nightly job runs within two days of any change of clock, and then daily', async (t) => {
+  const HOUR_MS = 60 * MINUTE_MS
+  const world = await World.create(t, NIGHTLY)
+  let trueMs = Date.parse(START)
+  for (const aheadHours of [0, 4_375, 0, -20, -130, 0, 500_000, -7, 4_375]) {
+    const counts = [world.started.length]
+    for (let step = 1; step <= 12; step++) {
+      await world.elect((trueMs += 6 * HOUR_MS) + aheadHours * HOUR_MS)
+      if (step === 8 || step === 12) counts.push(world.started.length)
+    }
+    const early = at(counts, 1) - at(counts, 0)
+    t.true(early >= 1 && early <= 3, `${early} runs at ${aheadHours} hours`)
+    t.deepEqual([at(counts, 2) - at(counts, 1), world.problems], [1, []])
+  }
 })
 
 test('the schedule resumes after a leader in 1970 or 2090 is corrected', async (t) => {

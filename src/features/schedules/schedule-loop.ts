@@ -24,6 +24,7 @@ const CLOCK_CHECK_MS = 30_000
 const DEPENDENCY_CHECK_MS = 2_000
 
 export interface ScheduleComponents extends DependencyComponents {
+  readonly nodeId: string
   readonly proposer: Proposer
 }
 
@@ -81,7 +82,7 @@ export class ScheduleLoop implements LoopBody {
   }
 
   async #planJob(id: string, watched: Watched): Promise<void> {
-    const { store, clock } = this.#components
+    const { store, clock, nodeId } = this.#components
     const service = store.get('services', id)
     const status = service?.scheduleStatus
     if (service === undefined || status === undefined || service.awaitedVolumes !== undefined) {
@@ -91,7 +92,8 @@ export class ScheduleLoop implements LoopBody {
     const [nowMs, wallMs] = [clock.monotonicMs(), flooredTimeMs(clock)]
     const { schedule, next } = parsedSchedule(watched, service)
     const runningMs = runningTimeMs(watched, status, nowMs)
-    const input = { store, service, schedule, next, wallMs, runningMs }
+    const leader = { id: nodeId, floorMs: clock.floorMs?.() ?? wallMs }
+    const input = { store, service, schedule, next, wallMs, leader, runningMs }
     const planned = planSchedule(input, status)
     const scheduledMs = startableTime(input, planned)
     if (scheduledMs !== undefined)

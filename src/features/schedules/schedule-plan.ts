@@ -53,6 +53,7 @@ export interface ScheduleInput {
   readonly next: NextTime | string | undefined
   /** The leader's wall time, or its floor. */
   readonly wallMs: number
+  readonly leader: { readonly id: string; readonly floorMs: number }
   /** How long this leader has seen the current run in progress, on its monotonic clock. */
   readonly runningMs: number
 }
@@ -115,16 +116,35 @@ function endRun(input: ScheduleInput, status: ScheduleStatus): ScheduleStatus {
 
 function followSchedule(input: ScheduleInput, stored: ScheduleStatus): ScheduleStatus {
   const { next, wallMs } = input
-  const { nextMs: _nextMs, obstacle: _obstacle, ...rest } = stored
+  const { nextMs: _nextMs, obstacle: _obstacle, dueFloorsMs, ...rest } = stored
   if (next === undefined) return rest
   if (typeof next === 'string') return { ...rest, obstacle: `the schedule is invalid: ${next}` }
   if (wallMs < EARLIEST_TIME_MS) {
     const year = wallTimeText(wallMs).slice(0, 4)
     return { ...rest, obstacle: `the leader's clock is not set: it shows the year ${year}` }
   }
-  const status = handleSetBack(wallMs, handleDueTime(input, rest, next), next)
+  const followed = handleDueTime(input, rest, next)
+  const status = handleSetBack(wallMs, followed, next)
   const nextMs = nextUnhandled(status.handled, next, wallMs)
-  return { ...status, ...withoutUndefined({ nextMs: nextMs < Infinity ? nextMs : undefined }) }
+  if (nextMs === Infinity) return status
+  return watchFloor(input, { ...status, nextMs }, followed === rest ? dueFloorsMs : undefined)
+}
+
+/**
+ * A clock that shows the same future date at each boot may never reach the next time. The floor
+ * reveals that. It starts no run, because it can also jump.
+ */
+function watchFloor(
+  { leader: { id, floorMs }, wallMs }: ScheduleInput,
+  status: ScheduleStatus & { readonly nextMs: number },
+  earlier: ScheduleStatus['dueFloorsMs'] = {},
+): ScheduleStatus {
+  const { [id]: dueMs = floorMs + status.nextMs - wallMs, ...others } = earlier
+  const isAhead = wallMs > floorMs + CLOCK_SKEW_MS
+  const dueFloorsMs = isAhead ? { ...others, [id]: dueMs } : others
+  const watched = Object.keys(dueFloorsMs).length === 0 ? status : { ...status, dueFloorsMs }
+  if (!isAhead || floorMs <= dueMs + CLOCK_SKEW_MS) return watched
+  return { ...watched, obstacle: "a run is overdue, because the leader's clock has gone back" }
 }
 
 /**

@@ -57,6 +57,11 @@ export interface ScheduleStatus {
   readonly waiting?: { readonly reason: string; readonly isOverdue: boolean }
   /** The next scheduled time. For display only. */
   readonly nextMs?: number
+  /**
+   * Node ID → the time floor by which that leader expects to have handled the next time. Only a
+   * leader whose clock is ahead of its floor has an entry.
+   */
+  readonly dueFloorsMs?: Readonly<Record<string, number>>
   /** Why the leader cannot follow the schedule. */
   readonly obstacle?: string
 }
