@@ -13,7 +13,7 @@ import { SerialQueue } from '../../base/serial-queue.ts'
 import { pluralise, truncate } from '../../base/wording.ts'
 import type { EntryFiles } from './entry-files.ts'
 import { problemOf, type Occurrence, type Recorder, type StoredEntry } from './entry.ts'
-import { NO_BOOT, withCorrectedTimes } from './times.ts'
+import { NO_BOOT, nowOn, withCorrectedTimes } from './times.ts'
 
 /** By default, an occurrence joins the entry of the last one if it follows within this time. */
 export const REPEAT_WINDOW_MS = 15 * 60_000
@@ -208,11 +208,7 @@ export class Journal implements Recorder, AsyncDisposable {
     const lines = await files.read('previous').catch(() => [])
     const discarded = withCorrectedTimes(
       lines.flatMap((line) => line ?? []),
-      {
-        boot,
-        uptimeMs: uptimeMs(),
-        wallMs: clock.wallMs(),
-      },
+      nowOn(clock, boot, uptimeMs()),
     )
     await files.rotate()
     const last = discarded.at(-1)

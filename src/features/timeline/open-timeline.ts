@@ -14,7 +14,7 @@ import { memberLoops, sendsRestartAlerts } from './member-loops.ts'
 import { READ_METHOD } from './methods.ts'
 import { nodeTimeline } from './node-timeline.ts'
 import { RunMarker } from './run-marker.ts'
-import { watchClock } from './times.ts'
+import { nowOn, watchClock } from './times.ts'
 
 export async function openTimeline(node: FeatureNode): Promise<OpenFeature<TimelineComponents>> {
   const { base, api, options, started, hooks, whileMember } = node
@@ -46,7 +46,7 @@ export async function openTimeline(node: FeatureNode): Promise<OpenFeature<Timel
   const readOwnTimeline: TimelineComponents['readOwnTimeline'] = async (query) => {
     const { entries, warnings } = await journal.read()
     const content = { entries, warnings: [...warnings, ...lifecycle.warnings] }
-    return nodeTimeline(content, query, { boot, uptimeMs: uptimeMs(), wallMs: base.clock.wallMs() })
+    return nodeTimeline(content, query, nowOn(base.clock, boot, uptimeMs()))
   }
   let current: SwarmMember | undefined
   whileMember((member, running, agent) => {

@@ -376,6 +376,22 @@ test('entries from before the clock was set get their real times, or are marked'
   t.like(unset.entries, [{ isUncertain: true }, { atMs: NIGHT_MS + 8 * HOUR_MS }])
 })
 
+test('boots with the same old date stay in order, after the last one that had the time', (t) => {
+  const oldMs = NIGHT_MS - 24 * HOUR_MS
+  const entries = [
+    during('a', 5_000, NIGHT_MS),
+    during('b', 5_000, oldMs),
+    during('b', 5_000 + HOUR_MS, oldMs + HOUR_MS),
+    during('c', 5_000, oldMs),
+  ]
+  const timesAt = (floorMs: number): string[] =>
+    withCorrectedTimes(entries, { boot: 'c', uptimeMs: 5_000, wallMs: oldMs, floorMs }).map(
+      ({ atMs, isUncertain }) => `${(atMs - NIGHT_MS) / HOUR_MS}${isUncertain ? '?' : ''}`,
+    )
+  t.deepEqual(timesAt(NIGHT_MS + 3 * HOUR_MS), ['0', '0?', '1?', '3?'])
+  t.deepEqual(timesAt(NIGHT_MS - HOUR_MS), ['0', '0?', '1?', '1?'], 'the floor may lag')
+})
+
 test('setting the clock after the start is recorded once', async (t) => {
   const [clock, messages] = [new ManualClock(), [] as string[]]
   const record = ({ message }: Occurrence) => void messages.push(message)

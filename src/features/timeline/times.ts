@@ -2,12 +2,9 @@
  * Corrects the times of a board that boots without a clock. Within one boot, an entry's uptime is
  * reliable, so the latest knowledge of when the machine booted dates all entries of that boot.
  */
-import type { Clock } from '../../base/clock.ts'
+import { EARLIEST_TIME_MS, isClockBehind, type Clock } from '../../base/clock.ts'
 import { durationText } from '../../formats/quantity.ts'
 import type { Recorder, SentEntry, StoredEntry } from './entry.ts'
-
-/** A clock that shows an earlier time has never been set. */
-const EARLIEST_MS = Date.UTC(2025, 0)
 
 /** Smaller differences between clocks are left alone. */
 export const TOLERANCE_MS = 10_000
@@ -22,22 +19,31 @@ export interface Now {
   readonly boot: string
   readonly uptimeMs: number
   readonly wallMs: number
+  /** The time floor, if the node's clock is behind it. */
+  readonly floorMs?: number | undefined
+}
+
+export function nowOn(clock: Clock, boot: string, uptimeMs: number): Now {
+  const floorMs = isClockBehind(clock) ? clock.floorMs?.() : undefined
+  return { boot, uptimeMs, wallMs: clock.wallMs(), floorMs }
 }
 
 /** Returns the entries in order of time. `entries` must be in the order of their recording. */
 export function withCorrectedTimes(entries: readonly StoredEntry[], now: Now): SentEntry[] {
   const boots = Map.groupBy(entries, ({ boot }) => boot)
-  let floorMs = 0
+  const { floorMs = 0 } = now
+  const isNowBehind = now.wallMs < Math.max(EARLIEST_TIME_MS, floorMs - TOLERANCE_MS)
+  let previousEndMs = 0
   const corrected = [...boots].flatMap(([boot, own]): SentEntry[] => {
     if (boot === NO_BOOT) return own
     const byUptime = own.toSorted((a, b) => a.uptimeMs - b.uptimeMs)
     const { atMs: lastMs = 0, uptimeMs: lastUptimeMs = 0 } = byUptime.at(-1) ?? {}
     const isCurrent = boot === now.boot
-    const knownMs = isCurrent ? now.wallMs - now.uptimeMs : lastMs - lastUptimeMs
+    const knownMs = isCurrent ? Math.max(now.wallMs, floorMs) - now.uptimeMs : lastMs - lastUptimeMs
     // A boot cannot have begun before the last entry of the previous one.
-    const earliestMs = floorMs - (byUptime[0]?.uptimeMs ?? 0)
-    const isBehind = !isCurrent && knownMs < earliestMs - TOLERANCE_MS
-    const isUncertain = isBehind || knownMs < EARLIEST_MS
+    const earliestMs = previousEndMs - (byUptime[0]?.uptimeMs ?? 0)
+    const isBehind = isCurrent ? isNowBehind : knownMs < earliestMs - TOLERANCE_MS
+    const isUncertain = isBehind || knownMs < EARLIEST_TIME_MS
     const bootedMs = isUncertain ? Math.max(knownMs, earliestMs) : knownMs
     const dated = byUptime.map(({ boot: _boot, uptimeMs, ...entry }) => {
       const atMs = Math.max(0, Math.round(bootedMs + uptimeMs))
@@ -46,7 +52,7 @@ export function withCorrectedTimes(entries: readonly StoredEntry[], now: Now): S
     })
     // A clock that was far ahead must not push the later boots into the future.
     const endMs = bootedMs + lastUptimeMs
-    if (endMs <= now.wallMs || now.wallMs < EARLIEST_MS) floorMs = endMs
+    if (endMs <= now.wallMs || isNowBehind) previousEndMs = endMs
     return dated
   })
   return corrected.toSorted((a, b) => a.atMs - b.atMs)
