@@ -8,21 +8,21 @@ import { hasErrno, invalidArgument } from './errors.ts'
 /** Ordinary input takes milliseconds, even on a small board. */
 const TIMEOUT_MS = 2_000
 /**
- * A thread that got less CPU time than this was held up by other programs. It tries again with
- * twice the time, so input that needs less than half of this is accepted under any load.
+ * A thread that got less than this share of the limit as CPU time was held up by other programs. It
+ * tries again with twice the time, so input that needs half of that is accepted under any load.
  */
-const CPU_MICROSECONDS_MIN = 1_000_000
+const CPU_SHARE_MIN = 0.5
 const GLOBAL_NAME = 'skein.withTimeLimit'
 
 /**
  * Returns the result of `compute`, which must be synchronous and free of side effects, because it
  * may be stopped at any point and run again. @throws INVALID_ARGUMENT
  */
-export function withTimeLimit<T>(subject: string, compute: () => T): T {
+export function withTimeLimit<T>(subject: string, compute: () => T, timeoutMs = TIMEOUT_MS): T {
   const start = process.threadCpuUsage()
   // Only a script can have a timeout, and a context of its own would cost milliseconds.
   const script = new Script(`globalThis['${GLOBAL_NAME}']()`)
-  let timeout = TIMEOUT_MS
+  let timeout = timeoutMs
   do {
     try {
       Reflect.set(globalThis, GLOBAL_NAME, compute)
@@ -33,8 +33,6 @@ export function withTimeLimit<T>(subject: string, compute: () => T): T {
     } finally {
       Reflect.deleteProperty(globalThis, GLOBAL_NAME)
     }
-  } while (process.threadCpuUsage(start).user < CPU_MICROSECONDS_MIN)
-  throw invalidArgument(
-    `${subject}: too complex to evaluate in ${TIMEOUT_MS / 1000} s; simplify it`,
-  )
+  } while (process.threadCpuUsage(start).user / 1000 < CPU_SHARE_MIN * timeoutMs)
+  throw invalidArgument(`${subject}: too complex to evaluate in ${timeoutMs / 1000} s; simplify it`)
 }

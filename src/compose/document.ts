@@ -3,7 +3,7 @@
  * merge keys (`<<`) are resolved. `!reset` and `!override` discard values from earlier files, and
  * `cleared` lists their paths. Source: compose-spec `13-merge.md`, yaml.org/type/merge.
  */
-import { Lexer, LineCounter, isAlias, isMap, isScalar, isSeq, parseDocument } from 'yaml'
+import { Lexer, LineCounter, isAlias, isMap, isScalar, isSeq, parseDocument, visit } from 'yaml'
 import type { Alias, Document, Node, ParsedNode, Scalar as YamlScalar, YAMLMap } from 'yaml'
 import { fileError, formatPath, sourceError, type Path, type SourceLocation } from './errors.ts'
 import { parsePlainScalar, type Scalar } from './scalar.ts'
@@ -126,18 +126,23 @@ function syntaxMessage(code: string, message: string, line: string, kind: FileKi
 
 /** Turns the nodes of one document into a tree. */
 class Reader {
-  readonly #document: Document.Parsed
   readonly #file: string
   readonly #lines: LineCounter
   readonly cleared: Path[] = []
   #count = 0
-  /** Cache of alias targets. The library scans the whole document to resolve an alias. */
-  readonly #targets = new Map<Node, Node>()
+  /** The targets of all aliases. The library would scan the whole document for each one. */
+  readonly #targets = new Map<Node, Node | undefined>()
 
   constructor(document: Document.Parsed, file: string, lines: LineCounter) {
-    this.#document = document
     this.#file = file
     this.#lines = lines
+    const anchors = new Map<string, Node>()
+    visit(document, {
+      Node: (_key, node) => {
+        if (isAlias(node)) this.#targets.set(node, anchors.get(node.source))
+        else if (node.anchor !== undefined) anchors.set(node.anchor, node)
+      },
+    })
   }
 
   locationAt(offset: number): SourceLocation {
@@ -175,14 +180,13 @@ class Reader {
   }
 
   #resolveAlias(node: Alias, location: SourceLocation): Node {
-    const target = this.#targets.get(node) ?? node.resolve(this.#document)
+    const target = this.#targets.get(node)
     if (target === undefined) throw sourceError(location, `anchor &${node.source} is not defined`)
     // An alias always follows the start of its anchored node, so an alias that starts before that
     // node ends is inside it.
     if ((node.range?.[0] ?? 0) < (target.range?.[1] ?? 0)) {
       throw sourceError(location, `*${node.source} is inside its own anchor: move it out`)
     }
-    this.#targets.set(node, target)
     return target
   }
 

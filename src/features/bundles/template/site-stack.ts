@@ -5,6 +5,7 @@
 import { existsSync, realpathSync } from 'node:fs'
 import { relative, resolve, sep } from 'node:path'
 import { invalidArgument } from '../../../base/errors.ts'
+import { withTimeLimit } from '../../../base/time-limit.ts'
 import { nameList } from '../../../base/wording.ts'
 import { withBuiltImageNames } from '../../../compose/builds.ts'
 import { fileError } from '../../../compose/errors.ts'
@@ -19,6 +20,9 @@ import { nameInSwarm } from '../../../compose/stack-names.ts'
 import { STACK_DIRECTORY, fileName, isDotEnv, loaderPath, withFileNames } from './bundle-paths.ts'
 import { dotEnvOf, relativeMountProblems, type Template } from './template.ts'
 import { VariableSurvey, secretOf } from './variable-survey.ts'
+
+/** A channel loads the stack in the daemon. 200 services take about 0.2 s on a server. */
+const LOAD_TIMEOUT_MS = 5_000
 
 export interface Site {
   readonly variables: Variables
@@ -51,7 +55,7 @@ class SiteLoader {
   readonly #name: string
   readonly #template: Template
   readonly #site: Site
-  readonly #survey = new VariableSurvey()
+  #survey = new VariableSurvey()
   readonly #problems: string[] = []
   readonly #notices: string[] = []
   /** The contents of the site's secret files. Each is read once, because it may be a pipe. */
@@ -69,8 +73,13 @@ class SiteLoader {
     const project = dialect && { COMPOSE_PROJECT_NAME: this.#name }
     const environment = { ...this.#site.variables, ...project, ...Object.fromEntries(overrides) }
     const access = this.#bundleFiles()
-    const { expand } = this.#survey
-    const loaded = loadStack(stackFiles.map(loaderPath), { access, environment, dialect, expand })
+    const load = (): LoadedStack => {
+      // An interrupted attempt has filled part of its survey.
+      this.#survey = new VariableSurvey()
+      const { expand } = this.#survey
+      return loadStack(stackFiles.map(loaderPath), { access, environment, dialect, expand })
+    }
+    const loaded = withTimeLimit(`stack ${this.#name}`, load, LOAD_TIMEOUT_MS)
     const isComplete = this.#checkVariables(loaded)
     this.#checkSecretFlags(loaded)
     const secrets = Object.entries(loaded.stack.secrets).map(

@@ -329,3 +329,17 @@ test('a bundle warns that it does not build its images', (t) => {
   })
   t.regex(notices.join(), /web is not built, so the bundle gets the existing image s-web/)
 })
+
+test('a stack that takes too long to load is refused', (t) => {
+  const template = pack(t, { 'app/stack.yml': 'services: {web: {image: web}}' })
+  // Each file includes the next one ten times, so the last is read a billion times.
+  const files = Array.from({ length: 10 }, (_, level) => {
+    const include = Array.from({ length: level < 9 ? 10 : 0 }, () => `${level + 1}.yml`)
+    const text = JSON.stringify({ include, services: {} })
+    return { name: `${level}.yml`, data: Buffer.from(text).toString('base64') }
+  })
+  t.throws(() => atSite({ ...template, files, stackFiles: ['0.yml'] }), {
+    code: 'INVALID_ARGUMENT',
+    message: /^stack shop: too complex/,
+  })
+})
