@@ -251,7 +251,7 @@ export class Executor {
   async #waitForPorts(step: ServiceStep): Promise<void> {
     if (this.#isDryRun) return
     const isHolding = ({ Endpoint }: ServiceJson): boolean =>
-      (Endpoint.Ports ?? []).some((port) => conflictsWith(port, portsOf(step.spec)))
+      (Endpoint.Ports ?? []).some(conflictsWith(portsOf(step.spec)))
     const deadlineMs = this.#context.now() + PORT_TIMEOUT_MS
     for (const { current } of this.#services) {
       if (current === undefined || current === step.current || !isHolding(current)) continue

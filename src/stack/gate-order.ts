@@ -24,7 +24,7 @@ export function portTakersLast(
   const needed = new Set(steps.flatMap(({ dependencies }) => dependencies.map(({ name }) => name)))
   const deferred = steps.filter(({ name, spec, current }) => {
     const held = existing.flatMap((other) => (other === current ? [] : portsOf(other.Spec)))
-    return !needed.has(name) && portsOf(spec).some((port) => conflictsWith(port, held))
+    return !needed.has(name) && portsOf(spec).some(conflictsWith(held))
   })
   return [...steps.filter((step) => !deferred.includes(step)), ...deferred]
 }

@@ -214,9 +214,8 @@ export class StackPlan implements SpecSources {
   /** Adds a step if `holder`, which is deployed later, is giving up ports that `receiver` needs. */
   #planRelease({ current, spec: next, path }: ServiceStep, receiver: ServiceStep): void {
     if (current === undefined) return
-    const ports = portsOf(receiver.spec).filter(
-      (port) => conflictsWith(port, portsOf(current.Spec)) && !conflictsWith(port, portsOf(next)),
-    )
+    const [isHeld, isKept] = [conflictsWith(portsOf(current.Spec)), conflictsWith(portsOf(next))]
+    const ports = portsOf(receiver.spec).filter((port) => isHeld(port) && !isKept(port))
     if (ports.length === 0) return
     const earlier = this.steps.findLast(
       (step) => step.type === 'release' && step.current === current,

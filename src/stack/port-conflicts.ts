@@ -21,17 +21,17 @@ export function portName({ PublishedPort = 0, Protocol = 'tcp' }: PublishedPort)
   return `${PublishedPort}/${Protocol}`
 }
 
-/** Whether `port` conflicts with one of `others`. Services can share a port in host mode. */
-export function conflictsWith(port: PublishedPort, others: readonly PublishedPort[]): boolean {
-  if ((port.PublishedPort ?? 0) === 0) return false
-  return others.some(
-    (other) =>
-      portName(other) === portName(port) &&
-      (port.PublishMode !== 'host' || other.PublishMode !== 'host'),
-  )
+/** Returns a test for a conflict with one of `others`. Services can share a port in host mode. */
+export function conflictsWith(others: readonly PublishedPort[]): (port: PublishedPort) => boolean {
+  const all = new Set(others.map(portName))
+  const ingress = new Set(others.filter((other) => other.PublishMode !== 'host').map(portName))
+  return (port) =>
+    (port.PublishedPort ?? 0) !== 0 &&
+    (port.PublishMode === 'host' ? ingress : all).has(portName(port))
 }
 
 /** Returns the spec without the ports that conflict with `ports`. */
 export function withoutPorts(spec: ServiceSpec, ports: readonly PortConfig[]): ServiceSpec {
-  return withoutPublications(spec, ({ port }) => conflictsWith(port, ports))
+  const conflicts = conflictsWith(ports)
+  return withoutPublications(spec, ({ port }) => conflicts(port))
 }

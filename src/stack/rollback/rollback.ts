@@ -168,7 +168,7 @@ export class Rollback {
   async #releasePorts(spec: ServiceSpec, pending: readonly ServiceSpec[]): Promise<void> {
     const current = (await this.#services()).find(({ Spec }) => Spec.Name === spec.Name)
     const needed = pending.filter((other) => other !== spec).flatMap(portsOf)
-    if (!current || !portsOf(current.Spec).some((port) => conflictsWith(port, needed))) return
+    if (!current || !portsOf(current.Spec).some(conflictsWith(needed))) return
     const portless = withoutPorts(spec, portsOf(spec))
     await this.#attempt(`ports of ${spec.Name}`, () =>
       this.#context.api.updateService(current, portless, {}, AS_SAVED),
