@@ -624,6 +624,17 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       wait(60_000),
     ],
   },
+  "the drain of a pair's primary is cancelled while an update is being prepared there": {
+    lagMs: 4_000,
+    events: [
+      ['pause', 'n0'],
+      withData('db', ['skein.standby=5s', 'skein.update.first=node.id==n1']),
+      wait(12_000),
+      ['update', 'db'],
+      wait(600),
+      ['drain', 'n1'],
+    ],
+  },
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {

@@ -283,7 +283,9 @@ export const RULES: Rules<SlotFacts> = {
   'await-pair'(slot) {
     if (!slot.isHeldByPair) return undefined
     const primary = slot.live.findLast((task) => !isUnassigned(task) && slot.isLost(task))
-    return hold(primary, 'waiting for the standby to take over, or for the pair to end')
+    // A requested takeover goes ahead even if the drain has been cancelled.
+    const held = primary ?? slot.live.findLast((task) => task.desiredState === 'ready')
+    return hold(held, 'waiting for the standby to take over, or for the pair to end')
   },
 
   /**
