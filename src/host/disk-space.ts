@@ -31,6 +31,12 @@ export async function bytesAboveReserve(directory: string): Promise<number> {
   return bavail * bsize - reservedBytes(blocks * bsize)
 }
 
+/** Whether `bytes` would not fit above the reserve even if the disk were empty. */
+export function exceedsDisk(directory: string, bytes: number): boolean {
+  const { sizeBytes } = diskUsage(directory)
+  return bytes > sizeBytes - reservedBytes(sizeBytes)
+}
+
 function reservedBytes(sizeBytes: number): number {
   return Math.min(FREE_BYTES_MIN, sizeBytes * RESERVED_FRACTION)
 }

@@ -10,7 +10,7 @@ import type { ClockAndLog } from '../base/components.ts'
 import { pause, rejectOnAbort } from '../base/deadline.ts'
 import { SwarmError, errorText, isDiskFullError, isSwarmError } from '../base/errors.ts'
 import { SerialQueue } from '../base/serial-queue.ts'
-import { bytesAboveReserve, diskUsage } from './disk-space.ts'
+import { bytesAboveReserve, diskUsage, exceedsDisk } from './disk-space.ts'
 
 const ORDER = [
   'old channel images',
@@ -43,13 +43,20 @@ export type Source = (shortage: Shortage) => Promise<boolean>
 interface RoomOptions {
   readonly signal?: AbortSignal | undefined
   /**
-   * For a caller that will delete irreplaceable data next. Unless the bytes fit, every source is
-   * emptied, and the call throws UNAVAILABLE if one of them fails.
+   * Set by a caller that will delete irreplaceable data next. Unless the bytes fit, every source is
+   * emptied. If this is true, the call throws UNAVAILABLE when one of them fails.
    */
   readonly mustExhaust?: boolean
 }
 
 export type DiskSpace = Pick<Reclaimer, 'reclaim'>
+
+/** A STORAGE_FULL error for data that is larger than the disk, so that deleting cannot help. */
+export class TooLargeError extends SwarmError {}
+
+function isTooLarge(error: unknown): boolean {
+  return error instanceof TooLargeError || (error instanceof Error && isTooLarge(error.cause))
+}
 
 export class Reclaimer {
   readonly #components: ClockAndLog
@@ -69,7 +76,7 @@ export class Reclaimer {
 
   /**
    * Deletes replaceable data until `neededBytes` fit above the reserve. If they already fit, or
-   * exceed the whole disk, it only measures. Images are skipped if a transfer does not end
+   * would not fit on an empty disk, it only measures. Images are skipped if a transfer does not end
    * soon, so the caller must not hold the image store's lock.
    * @returns the bytes that are now available, which may be negative
    */
@@ -77,7 +84,7 @@ export class Reclaimer {
     const available = (): Promise<number> => bytesAboveReserve(this.#directory)
     const bytes = await available()
     if (bytes >= neededBytes) return bytes
-    if (mustExhaust !== true && neededBytes > diskUsage(this.#directory).sizeBytes) return bytes
+    if (mustExhaust === undefined && exceedsDisk(this.#directory, neededBytes)) return bytes
     const isOver = async (): Promise<boolean> => (await available()) >= neededBytes
     const failure = await this.#relieve({ isUrgent: true, isOver }, signal)
     if (mustExhaust === true && failure !== undefined) throw failure
@@ -96,7 +103,7 @@ export class Reclaimer {
       try {
         return await work()
       } catch (error) {
-        if (!isDiskFullError(error)) throw error
+        if (!isDiskFullError(error) || isTooLarge(error)) throw error
         for (let outcome; outcome !== true;) {
           const kind = kinds.shift()
           if (kind === undefined) throw error

@@ -217,8 +217,8 @@ const tmpfsTest = testRequiring('root', 'mounts')
 
 const MEGABYTE = 1_000_000
 
-function largeArchive(name: string): ReturnType<typeof dockerArchive> {
-  const content = Buffer.from(systemRandom.bytes(MEGABYTE))
+function largeArchive(name: string, sizeBytes = MEGABYTE): ReturnType<typeof dockerArchive> {
+  const content = Buffer.from(systemRandom.bytes(sizeBytes))
   return dockerArchive([name], [buildTar([{ path: 'large', content }])])
 }
 
@@ -354,4 +354,17 @@ tmpfsTest('on a full disk, an unreferenced image is evicted immediately', async 
   fixture.wanted = new Set(['web:2', 'web:3'])
   t.is((await node.ensure('web:3')).layerDirectories.length, 1)
   t.deepEqual(await listTags(node), ['web:2', 'web:3'])
+})
+
+tmpfsTest('nothing is removed for data that would not fit on an empty disk', async (t) => {
+  await using fixture = await Fixture.create()
+  using _disk = mountSmallDisk(fixture)
+  const stores = { peer: await fixture.openPeer(), node: await fixture.openNode() }
+  await load(stores.peer, largeArchive('fetched:1'))
+  await stores.node.ensure('fetched:1')
+  await fixture.diskSpace.reclaim(diskUsage(fixture.path).sizeBytes - 1)
+  t.deepEqual(await listTags(stores.node), ['fetched:1'])
+  await load(stores.peer, largeArchive('huge:1', 7 * MEGABYTE))
+  t.is((await rejectionOf(stores.node.ensure('huge:1'))).code, 'STORAGE_FULL')
+  t.deepEqual(await listTags(stores.node), ['fetched:1'])
 })

@@ -3,8 +3,8 @@
  * node whose log cannot grow stops participating in Raft, and if one large image fills the disks of
  * most managers, the whole swarm stops.
  */
-import { bytesAboveReserve } from '../../host/disk-space.ts'
-import type { DiskSpace } from '../../host/reclaimer.ts'
+import { bytesAboveReserve, exceedsDisk } from '../../host/disk-space.ts'
+import { TooLargeError, type DiskSpace } from '../../host/reclaimer.ts'
 import { SwarmError } from '../../base/errors.ts'
 
 /** Maximum bytes written between free-space checks. This is smaller than the reserve. */
@@ -17,12 +17,14 @@ const CHECKS_MIN = 4
 
 /** Enforces the reserve on the filesystem that contains a directory. */
 export class DiskReserve {
+  readonly #directory: string
   readonly #available: (neededBytes: number) => Promise<number>
   /** Bytes that may be written before the next check. */
   #credit = 0
 
   /** With `diskSpace`, replaceable data makes way before a write is refused. */
   constructor(directory: string, diskSpace?: DiskSpace) {
+    this.#directory = directory
     this.#available = (bytes) => diskSpace?.reclaim(bytes) ?? bytesAboveReserve(directory)
   }
 
@@ -32,8 +34,9 @@ export class DiskReserve {
    */
   async assertFits(bytes: number): Promise<void> {
     const free = await this.#available(bytes)
-    if (free < bytes)
-      throw diskFull(`${mebibytes(bytes)} more are needed, ${mebibytes(free)} are free`)
+    if (free >= bytes) return
+    const error = diskFull(`${mebibytes(bytes)} more are needed, ${mebibytes(free)} are free`)
+    throw exceedsDisk(this.#directory, bytes) ? new TooLargeError(error.code, error.message) : error
   }
 
   /**
