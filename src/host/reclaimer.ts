@@ -91,11 +91,6 @@ export class Reclaimer {
     return await available()
   }
 
-  /** For work of unknown size that has filled the disk, and that only the user can repeat. */
-  async freeAll(signal?: AbortSignal): Promise<void> {
-    await this.#relieve(UNKNOWN_SHORTAGE, signal)
-  }
-
   /** For work of unknown size: while it fills the disk, deletes the next kind and runs it again. */
   async retryIfFull<T>(work: () => Promise<T>, signal?: AbortSignal): Promise<T> {
     const kinds = [...ORDER]

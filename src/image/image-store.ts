@@ -15,7 +15,7 @@
 import { mkdir } from 'node:fs/promises'
 import type { Requester } from '../identity/requester.ts'
 import type { Clock } from '../base/clock.ts'
-import { SwarmError, isSwarmError } from '../base/errors.ts'
+import { SwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { EventSink } from '../base/event-log.ts'
@@ -311,9 +311,8 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const settings = this.#namingOptions()
     const signal = this.#withCloseSignal(options.signal)
     try {
-      const { lines, named, digests } = await this.#lock.shared(() =>
-        loadArchive(this.#storage, this.#local, tar, { signal, ...settings }),
-      )
+      const loader = { ...this.commands.components, collector: this.#collector }
+      const { lines, named, digests } = await loadArchive(loader, tar, { signal, ...settings })
       this.#log.info({ lines }, 'images loaded')
       for (const digest of digests) await this.#events.emit('load', digest)
       await this.#collector.dropRedundantBlobs()
@@ -321,8 +320,6 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       yield* lines
     } catch (error) {
       await this.#collector.collect()
-      // The archive cannot be read again, and its size is unknown, but the next attempt may fit.
-      if (isSwarmError(error, 'STORAGE_FULL')) await this.#collector.diskSpace.freeAll(signal)
       throw error
     }
   }

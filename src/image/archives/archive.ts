@@ -5,6 +5,7 @@
  */
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { ContentStore } from '../storage/content-store.ts'
+import type { DiskReserve } from '../storage/disk-reserve.ts'
 import { documentTooLarge, type StagedBlob } from '../storage/staged-blob.ts'
 import type { Digest } from '../oci/digest.ts'
 import { decompress } from './decompression.ts'
@@ -23,14 +24,16 @@ const MAX_LINKS = 16
 /** A staged archive. Call {@link discard} when done; it leaves committed blobs in place. */
 export class Archive implements BlobReader {
   readonly #store: ContentStore
+  readonly #reserve: DiskReserve | undefined
   readonly #files = new Map<string, StagedBlob>()
   readonly #links = new Map<string, string>()
   readonly #byDigest = new Map<Digest, StagedBlob>()
   /** Every staged blob. `#files` is not enough, because a path may occur twice. */
   readonly #blobs = new Set<StagedBlob>()
 
-  private constructor(store: ContentStore) {
+  private constructor(store: ContentStore, reserve?: DiskReserve) {
     this.#store = store
+    this.#reserve = reserve
   }
 
   /** Creates an empty archive to be filled with {@link add} and {@link addStream}. */
@@ -42,9 +45,9 @@ export class Archive implements BlobReader {
   static async stage(
     store: ContentStore,
     tar: AsyncIterable<Uint8Array>,
-    signal?: AbortSignal,
+    { signal, reserve }: { readonly signal?: AbortSignal; readonly reserve?: DiskReserve } = {},
   ): Promise<Archive> {
-    const archive = new Archive(store)
+    const archive = new Archive(store, reserve)
     try {
       await archive.#read(tar, signal)
       return archive
@@ -109,12 +112,13 @@ export class Archive implements BlobReader {
   }
 
   /**
-   * Moves a blob into the store. Returns false if the store already has it or the archive does not.
+   * Adds a blob to the store. Returns false if the store already has it or the archive does not.
+   * The archive keeps it too, because a garbage collection may precede another attempt to load it.
    */
   async commit(digest: Digest): Promise<boolean> {
     const blob = this.#byDigest.get(digest)
     if (blob === undefined || this.#store.has(digest)) return false
-    await this.#store.commit(blob)
+    await this.#store.link(blob)
     return true
   }
 
@@ -154,7 +158,7 @@ export class Archive implements BlobReader {
   }
 
   async #stage(): Promise<StagedBlob> {
-    const blob = await this.#store.stage()
+    const blob = await this.#store.stage(this.#reserve)
     this.#blobs.add(blob)
     return blob
   }

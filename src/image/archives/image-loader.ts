@@ -5,6 +5,8 @@
  * finally write the names. A bad archive therefore changes nothing visible, and the caller
  * garbage-collects any blobs that were already committed.
  */
+import type { ReadWriteLock } from '../../base/read-write-lock.ts'
+import type { DiskSpace } from '../../host/reclaimer.ts'
 import { Archive } from './archive.ts'
 import { readArchiveImages, readAttachments, signaturesPath } from './archive-images.ts'
 import type { ArchiveImage } from './archive-images.ts'
@@ -48,19 +50,36 @@ export interface LoadOptions {
   readonly signal?: AbortSignal
 }
 
-/** Loads an archive. @throws INVALID_ARGUMENT, STORAGE_FULL, ABORTED … */
+interface LoadComponents {
+  readonly parts: ImageStorage
+  readonly local: LocalImages
+  readonly lock: ReadWriteLock
+  readonly collector: {
+    readonly diskSpace: DiskSpace
+    retryIfFull<T>(work: () => Promise<T>, signal: AbortSignal): Promise<T>
+  }
+}
+
+/**
+ * Loads an archive. It is staged without the lock, so that old images can make way for it.
+ * @throws INVALID_ARGUMENT, STORAGE_FULL, ABORTED …
+ */
 export async function loadArchive(
-  storage: ImageStorage,
-  local: LocalImages,
+  { parts, local, lock, collector }: LoadComponents,
   tar: AsyncIterable<Uint8Array>,
-  options: LoadOptions,
+  options: LoadOptions & { readonly signal: AbortSignal },
 ): Promise<LoadResult> {
-  const archive = await Archive.stage(storage.content, tar, options.signal)
-  try {
+  const { signal } = options
+  const reserve = parts.content.reserveWith(collector.diskSpace)
+  const archive = await Archive.stage(parts.content, tar, { signal, reserve })
+  const commit = async (): Promise<LoadResult> => {
     const images = await readArchiveImages(archive)
-    const notes = await commitSignatures(storage, archive, images)
-    const result = await commitImages(storage, local, { archive, images }, options)
+    const notes = await commitSignatures(parts, archive, images)
+    const result = await commitImages(parts, local, { archive, images }, options)
     return { ...result, lines: [...notes, ...result.lines] }
+  }
+  try {
+    return await collector.retryIfFull(() => lock.shared(commit), signal)
   } finally {
     await archive.discard()
   }

@@ -1,6 +1,6 @@
 /** Tests which images a node keeps, and for how long. */
 import { execFileSync } from 'node:child_process'
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, readdirSync, writeFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
@@ -368,3 +368,23 @@ tmpfsTest('nothing is removed for data that would not fit on an empty disk', asy
   t.is((await rejectionOf(stores.node.ensure('huge:1'))).code, 'STORAGE_FULL')
   t.deepEqual(await listTags(stores.node), ['fetched:1'])
 })
+
+for (const [step, freeBytes] of [
+  ['receiving', MEGABYTE],
+  ['unpacking', 3 * MEGABYTE],
+] as const) {
+  tmpfsTest(`a load that fills the disk while ${step} makes room and succeeds`, async (t) => {
+    await using fixture = await Fixture.create()
+    using _disk = mountSmallDisk(fixture, '12m')
+    const { diskSpace, path } = fixture
+    await load(await fixture.openPeer(), largeArchive('fetched:1', 4 * MEGABYTE))
+    await using node = await fixture.openNode()
+    await node.ensure('fetched:1')
+    writeFileSync(`${path}/cache`, Buffer.alloc((await diskSpace.reclaim(0)) - freeBytes))
+    diskSpace.register('build cache', () => rm(`${path}/cache`).then(() => true))
+    t.deepEqual(await load(node, largeArchive('web:1', 2 * MEGABYTE)), ['Loaded image: web:1'])
+    t.deepEqual(await listTags(node), ['web:1'])
+    t.true(existsSync(`${path}/cache`), 'no more is deleted than necessary')
+    t.deepEqual(readdirSync(`${path}/ingest`), [])
+  })
+}

@@ -10,11 +10,11 @@
  */
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
-import { mkdir, open, readFile, readdir, rename, rm, stat } from 'node:fs/promises'
+import { link, mkdir, open, readFile, readdir, rename, rm, stat } from 'node:fs/promises'
 import { DAMAGED_SUFFIX, setAside } from '../../base/damaged-file.ts'
 import type { Logger } from '../../base/log.ts'
 import { rejectOnAbort } from '../../base/deadline.ts'
-import { SwarmError, asStorageError, hasErrno } from '../../base/errors.ts'
+import { SwarmError, asStorageError, hasErrno, ignoreErrno } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
 import { DiskReserve } from './disk-reserve.ts'
 import { digestHex, digestFromHex, isDigest, sha256, type Digest } from '../oci/digest.ts'
@@ -22,6 +22,7 @@ import { syncPath } from '../../base/durable-file.ts'
 import { abortError } from '../single-flight.ts'
 import { MAX_DOCUMENT_BYTES, READ_BYTES, StagedBlob, documentTooLarge } from './staged-blob.ts'
 import { cleanUp, type CleanUpComponents } from '../../host/clean-ups.ts'
+import type { DiskSpace } from '../../host/reclaimer.ts'
 import { removeTree } from '../../host/files/tree-removal.ts'
 
 /** Bytes of randomness in the name of a temporary file. */
@@ -174,15 +175,20 @@ export class ContentStore {
     return this.#reserve.assertFits(sizeBytes)
   }
 
+  /** Returns a reserve for {@link stage} that deletes replaceable data when it needs room. */
+  reserveWith(diskSpace: DiskSpace): DiskReserve {
+    return new DiskReserve(this.#ingestDirectory, diskSpace)
+  }
+
   /**
    * Creates an empty staged blob to append to.
    * @throws STORAGE_FULL
    */
-  async stage(): Promise<StagedBlob> {
+  async stage(reserve = this.#reserve): Promise<StagedBlob> {
     const name = Buffer.from(this.#components.random.bytes(TEMPORARY_NAME_BYTES)).toString('hex')
     const path = `${this.#ingestDirectory}/${name}`
     try {
-      return new StagedBlob(path, await open(path, 'wx+', 0o600), this.#reserve)
+      return new StagedBlob(path, await open(path, 'wx+', 0o600), reserve)
     } catch (error) {
       throw asStorageError('blob', error)
     }
@@ -263,6 +269,19 @@ export class ContentStore {
     }
     this.#sizes.set(digest, sizeBytes)
     return digest
+  }
+
+  /** Like {@link commit}, but the blob also stays staged. @throws STORAGE_FULL */
+  async link(blob: StagedBlob): Promise<void> {
+    const { digest, sizeBytes } = blob
+    try {
+      await blob.sync()
+      await link(blob.path, this.pathOf(digest)).catch(ignoreErrno('EEXIST'))
+      await syncPath(this.#blobsDirectory)
+    } catch (error) {
+      throw asStorageError(`blob ${digest}`, error)
+    }
+    this.#sizes.set(digest, sizeBytes)
   }
 
   /** Deletes a blob. Idempotent. */
