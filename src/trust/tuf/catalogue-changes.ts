@@ -13,7 +13,7 @@ export const ENTRIES_MAX = 1_000
 const BUNDLED_ENTRIES_MAX = 900
 
 /** Earlier digests that are remembered for a path. The oldest becomes unsigned. */
-export const SUPERSEDED_MAX = 32
+const SUPERSEDED_MAX = 32
 
 /** Removals that are remembered. A stale copy can bring back a path whose removal was dropped. */
 const REMOVALS_MAX = 1_000
@@ -40,23 +40,29 @@ export function withoutPath(catalogue: Catalogue, path: string, serial: number):
 }
 
 /**
- * Makes room in a repository that is nearly full. It removes the oldest paths that only bundles
- * have signed, if all of those bundles are too old to be signed themselves.
+ * Makes room in a repository that is nearly full, by pruning one bundle after another. Those with
+ * the most successors go first, and the newest of each name always stays.
  */
 export function withoutOutdatedPaths(catalogue: Catalogue, serial: number): Catalogue {
-  const entries = [...catalogue.entries].toSorted(([, a], [, b]) => a.serial - b.serial)
-  const uses = entries.flatMap(([, { bundles = {} }]) => Object.entries(bundles))
-  const oldestSigned = new Map<string, number>()
-  for (const [name, own] of Map.groupBy(uses, ([bundle]) => bundle)) {
+  const uses = [...catalogue.entries.values()].flatMap(({ bundles = {} }) =>
+    Object.entries(bundles),
+  )
+  const steps = [...Map.groupBy(uses, ([name]) => name)].flatMap(([name, own]) => {
     const newestFirst = [...new Set(own.map(([, version]) => version))].toSorted((a, b) => b - a)
-    oldestSigned.set(name, newestFirst[SUPERSEDED_MAX] ?? 0)
+    return newestFirst.map((version, age) => ({ name, version, age })).slice(1)
+  })
+  let result = catalogue
+  for (const { name, version } of steps.toSorted((a, b) => b.age - a.age)) {
+    if (result.entries.size <= BUNDLED_ENTRIES_MAX) break
+    const own = result.entries.get(bundlePath(name))
+    if (own === undefined || isBundlePruned(result, { name, version })) continue
+    const marker = { ...own, prunedBefore: version + 1 }
+    const marked = { ...result, entries: new Map(result.entries).set(bundlePath(name), marker) }
+    const pruned = [...marked.entries].filter(([, entry]) => isPruned(entry, [marked]))
+    const removals = pruned.map(([path]) => [path, serial] as const)
+    result = applyRemovals({ ...marked, removed: new Map([...marked.removed, ...removals]) })
   }
-  const isOutdated = ([name, version]: [string, number]): boolean =>
-    version < (oldestSigned.get(name) ?? 0)
-  return entries
-    .filter(([, { bundles }]) => bundles !== undefined && Object.entries(bundles).every(isOutdated))
-    .slice(0, Math.max(0, entries.length - BUNDLED_ENTRIES_MAX))
-    .reduce((result, [path]) => withoutPath(result, path, serial), catalogue)
+  return result
 }
 
 /** Merges two copies. The result has the lifetime of `base`. */
@@ -66,8 +72,10 @@ export function mergeCatalogues(base: Catalogue, other: Catalogue): Catalogue {
     removed.set(path, Math.max(serial, removed.get(path) ?? 0))
   }
   // Removals come first, or a removed entry would return as the history of a later signature.
-  const entries = entriesAfter(base, removed)
-  for (const [path, theirs] of entriesAfter(other, removed)) {
+  const surviving = (copy: Catalogue): [string, Entry][] =>
+    [...entriesAfter(copy, removed)].filter(([, entry]) => !isPruned(entry, [base, other]))
+  const entries = new Map(surviving(base))
+  for (const [path, theirs] of surviving(other)) {
     const ours = entries.get(path) ?? theirs
     const [newer, older] = isNewer(theirs, ours) ? [theirs, ours] : [ours, theirs]
     entries.set(path, superseding(newer, older))
@@ -122,6 +130,20 @@ export function isBundleSigned(
   return digestsOf(entries.get(bundlePath(name))).includes(digest)
 }
 
+/** Whether this version of a bundle has given up its paths to make room for later ones. */
+export function isBundlePruned(
+  { entries }: Catalogue,
+  { name, version }: { readonly name: string; readonly version: number },
+): boolean {
+  return version < (entries.get(bundlePath(name))?.prunedBefore ?? 0)
+}
+
+/** Whether only pruned bundles have signed the path. This outlasts the record of its removal. */
+function isPruned({ bundles = {} }: Entry, copies: readonly Catalogue[]): boolean {
+  const uses = Object.entries(bundles).map(([name, version]) => ({ name, version }))
+  return uses.length > 0 && uses.every((use) => copies.some((copy) => isBundlePruned(copy, use)))
+}
+
 function isNewer(a: Entry, b: Entry): boolean {
   if (a.serial !== b.serial) return a.serial > b.serial
   return `${a.signedAt} ${a.digest}` > `${b.signedAt} ${b.digest}`
@@ -133,10 +155,12 @@ function superseding({ bundles, ...entry }: Entry, earlier: Entry | undefined): 
     bundles !== undefined && (earlier === undefined || earlier.bundles !== undefined)
   const versions = [...Object.entries(earlier?.bundles ?? {}), ...Object.entries(bundles ?? {})]
   const latest = Object.fromEntries(versions.toSorted(([, a], [, b]) => a - b))
+  const prunedBefore = Math.max(entry.prunedBefore ?? 0, earlier?.prunedBefore ?? 0)
   return {
     ...entry,
     superseded: superseded.slice(0, SUPERSEDED_MAX),
     ...(isBundled && { bundles: latest }),
+    ...(prunedBefore > 0 && { prunedBefore }),
   }
 }
 

@@ -27,6 +27,8 @@ const entrySchema = z.object({
   superseded: z.array(digest),
   /** The last version of each bundle that included the path. Absent if it was signed otherwise. */
   bundles: z.record(z.string(), z.int().positive()).exactOptional(),
+  /** On a bundle's own path: its earlier versions have given up their paths to make room. */
+  prunedBefore: z.int().positive().exactOptional(),
 })
 
 const revocationSchema = z.object({ revokedAt: time, reason: z.string().max(200) })
@@ -79,7 +81,9 @@ export function readCatalogue({ targets, unrecognizedFields, version }: Targets)
     throw new Error(`targets has an invalid field ${parsed.error.issues[0]?.path.join('.')}`)
   }
   const catalogue = parsed.data
-  const signatures = [...catalogue.entries].map(([name, { serial }]) => [name, serial] as const)
+  const signatures = [...catalogue.entries].map(
+    ([name, { serial, prunedBefore = 0 }]) => [name, Math.max(serial, prunedBefore)] as const,
+  )
   // Such a change would outrank every later one, even after its key has been removed.
   const [ahead] = [...signatures, ...catalogue.removed].find(([, serial]) => serial > version) ?? []
   if (ahead !== undefined) throw new Error(`${ahead} has a serial number above the version`)

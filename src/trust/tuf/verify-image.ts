@@ -3,7 +3,7 @@ import { isSwarmError } from '../../base/errors.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Verdict } from '../verdict.ts'
 import type { Catalogue, Entry } from './catalogue.ts'
-import { SUPERSEDED_MAX, bundlePath, isBundleSigned } from './catalogue-changes.ts'
+import { isBundlePruned } from './catalogue-changes.ts'
 import { displayName, imagePath, isTagOf, shortDigest } from './image-paths.ts'
 import { expiryProblem, readRepository, type Repository } from './repository.ts'
 
@@ -64,11 +64,12 @@ function isInOutdatedBundle(
   image: ImageToVerify,
 ): boolean {
   const applied = store.list('bundles').flatMap((bundle) => [bundle, bundle.previous ?? bundle])
-  const isOutdated = applied.some((bundle) => {
-    const { serial = 0 } = catalogue.entries.get(bundlePath(bundle.name)) ?? {}
-    if (!bundle.images.includes(image.digest) || catalogue.revoked.has(bundle.digest)) return false
-    return serial > bundle.version + SUPERSEDED_MAX && !isBundleSigned(catalogue, bundle)
-  })
+  const isOutdated = applied.some(
+    (bundle) =>
+      bundle.images.includes(image.digest) &&
+      !catalogue.revoked.has(bundle.digest) &&
+      isBundlePruned(catalogue, bundle),
+  )
   return isOutdated && [...catalogue.removed.keys()].some((path) => isTagOf(path, image.name))
 }
 

@@ -85,3 +85,29 @@ test('a site that has stayed on an old bundle takes new metadata, and keeps its 
   t.is(verdictsAfter({ ...end, revoked })[0], 'refused')
   t.is(verdictsAfter(withoutPath(start, pathOf('a1'), 2))[0], 'unsigned', 'trust rm still works')
 })
+
+for (const [count, weeks] of [
+  [30, 80],
+  [600, 4],
+] as const) {
+  test(`bundles with ${count} new tags each never reach the limit or strand a site`, (t) => {
+    const manifestAt = (version: number): Manifest => {
+      const tags = Array.from({ length: count }, (_, index) => `${index}-${version}`)
+      return manifestOf('shop', version, tags)
+    }
+    const start = withBundle(emptyCatalogue(86_400), manifestAt(1))
+    let end = start
+    for (let version = 2; version <= weeks; version++) {
+      end = withBundle(end, manifestAt(version))
+      t.true(end.entries.size <= 900)
+    }
+    t.true(end.entries.has(pathOf(`0-${weeks}`)))
+    t.false(end.removed.has(pathOf('0-1')), 'the site has missed more removals than are remembered')
+    const store = new Store()
+    const offer = { manifest: JSON.stringify(manifestAt(1)), root, allowsOlder: false }
+    writeTo(store, ...acceptBundle(store, { ...offer, files: filesOf(start, 1) }, NOW_MS).actions)
+    writeTo(store, acceptUpdate(store, filesOf(end, weeks), NOW_MS))
+    const image = { name: NAME, tag: '0-1', digest: digestOf('0-1') }
+    t.is(verifyImage(store, image, { acceptsSuperseded: false }).kind, 'signed')
+  })
+}
