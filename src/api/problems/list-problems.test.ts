@@ -321,6 +321,7 @@ test('a nearly full disk remains the same problem when it stops its node', async
     description: { ...description, isLowOnDisk: true },
   }))
   t.like(problems(), [{ Kind: 'disk-nearly-full', SubjectID: 'n1', Subject: 'host-n1' }])
+  t.regex(problems()[0]?.Advice ?? '', /files that are not Skein's/)
   swarm.outages.set('n1', 'raft log: the disk is full')
   swarm.unreachable.add('n1')
   await swarm.settle(60_000)

@@ -248,6 +248,8 @@ function diskProblems(
   const Reason = isFull
     ? 'the disk that holds the data directory is full'
     : 'the disk that holds the data directory is nearly full; no task can start when it is full'
-  const Advice = `free space on ${subject.Subject}; run there: skein system df, skein image prune`
+  const Advice =
+    `free space on ${subject.Subject}, and look for files that are not Skein's, which it never ` +
+    'deletes; to see and reduce its own share, run there: skein system df, skein image prune'
   return [{ Kind: 'disk-nearly-full', ...subject, State: 'at risk', Reason, Advice }]
 }
