@@ -8,15 +8,11 @@ import type { Digest } from '../../image/oci/digest.ts'
 import type { Mesh } from '../../mesh/interfaces.ts'
 import { PACK_METHOD, type Snapshot } from './methods.ts'
 import type { IncomingLocks } from './incoming-locks.ts'
-import {
-  IncomingVolume,
-  assertSpace,
-  type CopyHistory,
-  type IncomingComponents,
-} from './incoming-volume.ts'
+import { IncomingVolume, type CopyHistory, type IncomingComponents } from './incoming-volume.ts'
 import { install, type Installation } from '../../volumes/scanning/install-journal.ts'
 import type { Message, ReceiveStep, Step, StepContext } from './messages.ts'
 import type { PlannedPack } from './planned-pack.ts'
+import { ampleBytes, assertSpace, leastBytes } from './space-estimates.ts'
 
 /** Allows the source to read a pack of small files from a slow memory card. */
 const PACK_TIMEOUT_MS = 120_000
@@ -80,7 +76,7 @@ export class CopyReceiver implements AsyncDisposable {
     let bytes = FULL_BYTES
     for (const incoming of this.#incoming) {
       await incoming.removeStaged()
-      bytes += await incoming.ampleBytes(signal)
+      bytes += await ampleBytes(incoming, signal)
     }
     await this.#components.diskSpace.reclaim(bytes, { signal })
     await this.#removeKeptFor(bytes, signal)
@@ -155,7 +151,7 @@ export class CopyReceiver implements AsyncDisposable {
     this.#isFirstFetch = false
     const chunkBytes = packs.reduce((sum, [, { sizeBytes }]) => sum + sizeBytes, 0)
     let neededBytes = 0
-    for (const incoming of this.#incoming) neededBytes += await incoming.neededBytes(signal)
+    for (const incoming of this.#incoming) neededBytes += await leastBytes(incoming, signal)
     await this.#removeKeptFor(neededBytes, signal)
     await assertSpace(this.#components.diskSpace, neededBytes, signal)
     progress.totalBytes = chunkBytes

@@ -4,7 +4,6 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { assert } from '../../base/assert.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { sizeText } from '../../formats/size-text.ts'
 import { bytesAboveReserve } from '../../host/disk-space.ts'
 import type { DiskSpace } from '../../host/reclaimer.ts'
 import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
@@ -31,7 +30,8 @@ import { emptySourceProblem, replacementProblem, type ReplacedVolume } from './r
 import { removeScan } from '../../volumes/scanning/scan-file.ts'
 import { currentSummary, scanAndSummarise, summaryOf } from './volume-summary.ts'
 import { SourceLink } from './source-link.ts'
-import { buildTree, bytesToBuild } from './tree-builder.ts'
+import { assertSpace, type MeasuredVolume } from './space-estimates.ts'
+import { buildTree, type Sharing } from './tree-builder.ts'
 import { treeFingerprint } from '../../volumes/scanning/tree-listing.ts'
 import { VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
 import type { PairVolume, Snapshot } from './methods.ts'
@@ -84,7 +84,7 @@ interface ExistingVolume extends ReplacedVolume {
   readonly isEdited: boolean
 }
 
-export class IncomingVolume implements AsyncDisposable {
+export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
   readonly name: string
   readonly #components: IncomingComponents
   readonly #options: IncomingOptions
@@ -161,21 +161,17 @@ export class IncomingVolume implements AsyncDisposable {
     return this.#new?.manifest.entries.dataBytes ?? 0
   }
 
-  /** The least free space that the last manifest needs. */
-  async neededBytes(signal: AbortSignal): Promise<number> {
-    if (this.isUpToDate) return 0
-    const { missingBytes, unreceivedBytes } = required(this.#plan)
-    // The estimate ignores compression, so it is only for a pair, which would retry forever.
-    if (!this.#keeps || this.#options.history === undefined) return missingBytes
-    return Math.min(unreceivedBytes, this.#canClone ? await this.ampleBytes(signal) : Infinity)
+  get belongsToPair(): boolean {
+    return this.#options.history !== undefined
   }
 
-  /** A generous estimate of the free space that another attempt needs. It works at any step. */
-  async ampleBytes(signal: AbortSignal): Promise<number> {
-    const [plan, sharing] = [this.#plan, this.#sharing]
-    if (plan === undefined) return sharing === 'none' ? await this.existingBytes(signal) : 0
-    const { entries } = required(this.#new).manifest
-    return plan.missingBytes + (await bytesToBuild(entries, { plan, sharing }))
+  get sharing(): Sharing {
+    if (!this.#keeps) return 'hard links'
+    return this.#canClone ? 'reflinks' : 'none'
+  }
+
+  get planned(): MeasuredVolume['planned'] {
+    return this.#plan && { plan: this.#plan, entries: required(this.#new).manifest.entries }
   }
 
   /** Checks that the volume may be replaced. @throws ALREADY_EXISTS, FAILED_PRECONDITION */
@@ -249,7 +245,7 @@ export class IncomingVolume implements AsyncDisposable {
     if (this.isUpToDate) return
     const plan = required(this.#plan)
     const claimSpace = (bytes: number): Promise<void> => this.#claimSpace(bytes)
-    const options = { ...context, plan, paths: this.#paths, sharing: this.#sharing, claimSpace }
+    const options = { ...context, plan, paths: this.#paths, sharing: this.sharing, claimSpace }
     try {
       this.#patches = await buildTree(required(this.#new).manifest.entries, options)
     } catch (error) {
@@ -336,11 +332,6 @@ export class IncomingVolume implements AsyncDisposable {
 
   get #identifies(): boolean {
     return this.#options.identifies === true || this.#components.volumes.identities.isEnabled
-  }
-
-  get #sharing(): 'hard links' | 'reflinks' | 'none' {
-    if (!this.#keeps) return 'hard links'
-    return this.#canClone ? 'reflinks' : 'none'
   }
 
   get #lastSnapshot(): PairVolume | undefined {
@@ -437,18 +428,6 @@ export class IncomingVolume implements AsyncDisposable {
     const { tree, patches, discarded } = this.#paths
     for (const path of [tree, patches, discarded]) await removeTree(path)
   }
-}
-
-/** Deletes replaceable data if necessary. @throws STORAGE_FULL */
-export async function assertSpace(
-  disk: DiskSpace,
-  bytes: number,
-  signal: AbortSignal,
-): Promise<void> {
-  const free = bytes === 0 ? 0 : Math.max(0, await disk.reclaim(bytes, { signal }))
-  if (bytes <= free) return
-  const detail = `the copy needs ${sizeText(bytes)}, and ${sizeText(free)} is free`
-  throw new SwarmError('STORAGE_FULL', `not enough disk space: ${detail}`)
 }
 
 function required<T>(value: T | undefined): T {

@@ -34,11 +34,13 @@ const ENTRIES_PER_SLICE = 200
 const SET_ID_BITS = 0o6000
 const OWNER_WRITE = 0o200
 
+export type Sharing = 'hard links' | 'reflinks' | 'none'
+
 interface BuildOptions extends StepContext {
   readonly plan: ChunkPlan
   readonly paths: Readonly<Record<'volume' | 'tree' | 'patches', string>>
   /** The way in which the new copy may share files with the existing volume. */
-  readonly sharing: 'hard links' | 'reflinks' | 'none'
+  readonly sharing: Sharing
   /** Called before bytes are written. @throws STORAGE_FULL */
   readonly claimSpace: (bytes: number) => Promise<void>
 }
