@@ -12,7 +12,7 @@ import { agoText, shortId, sizeText } from '../../output/human.ts'
 import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
 import { printRows, type Row } from '../../output/table.ts'
 import { runForEach } from '../run-for-each.ts'
-import { PRUNE_FLAGS } from '../prune-flags.ts'
+import { ALL_IMAGES_FLAG, PRUNE_FLAGS } from '../prune-flags.ts'
 import type { ImageJson } from '../../../api/images/image-json.ts'
 import type { RemovalJson } from '../../../api/images/image-routes.ts'
 import { openInput } from '../../client/input.ts'
@@ -99,15 +99,7 @@ export const prune: Command = {
   short: 'Remove unused images',
   minimum: 0,
   maximum: 0,
-  flags: [
-    {
-      name: 'all',
-      short: 'a',
-      kind: 'boolean',
-      help: 'Remove all unused images, not just dangling ones',
-    },
-    ...PRUNE_FLAGS,
-  ],
+  flags: [ALL_IMAGES_FLAG, ...PRUNE_FLAGS],
   async run({ client, console }, args) {
     const filters = { dangling: [String(!args.flag('all'))], ...parseFilters(args) }
     const { removed, freedBytes } = await new SwarmApi(client).pruneImages(filterQuery(filters))

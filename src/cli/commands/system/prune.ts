@@ -7,7 +7,7 @@ import { sizeText } from '../../output/human.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError, type Command, type CommandContext } from '../../parser/command.ts'
 import { parseFilters } from '../../flags/filters.ts'
-import { PRUNE_FILTER_FLAG } from '../prune-flags.ts'
+import { ALL_IMAGES_FLAG, PRUNE_FILTER_FLAG } from '../prune-flags.ts'
 import { askEveryNode } from './every-node.ts'
 
 export const prune: Command = {
@@ -16,12 +16,7 @@ export const prune: Command = {
   minimum: 0,
   maximum: 0,
   flags: [
-    {
-      name: 'all',
-      short: 'a',
-      kind: 'boolean',
-      help: 'Remove all unused images, not just dangling ones',
-    },
+    ALL_IMAGES_FLAG,
     PRUNE_FILTER_FLAG,
     { name: 'force', short: 'f', kind: 'boolean', help: 'Do not prompt for confirmation' },
     { name: 'volumes', kind: 'boolean', help: 'Also remove unused anonymous volumes' },
