@@ -150,7 +150,7 @@ async function isolateOtherManagers(world: World, { primary, standby }: Roles): 
 }
 
 /** Writes a row just before the fault and another after the takeover, so that the data diverges. */
-export async function expectTakeover(world: World, roles: Roles, fault: FaultKind): Promise<void> {
+async function expectTakeover(world: World, roles: Roles, fault: FaultKind): Promise<void> {
   const { pair } = world
   const copied = await untilCopied(world, roles)
   await write(world, roles.primary)
@@ -165,7 +165,7 @@ export async function expectTakeover(world: World, roles: Roles, fault: FaultKin
 }
 
 /** Writes to a machine until its branch has clearly been used most, and returns that machine. */
-export async function useMost(world: World, machine: Machine): Promise<Machine> {
+async function useMost(world: World, machine: Machine): Promise<Machine> {
   const { rows } = world.pair
   const others = world.pair.members().filter((member) => member !== machine)
   const theirs = new Set(others.flatMap((other) => [...rows.on(other)]))

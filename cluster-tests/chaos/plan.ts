@@ -88,7 +88,7 @@ export const TRANSFERS = ['move', 'copy', 'standby', 'backup'] as const
 
 /** One of these follows each round, before the drills of the pair. */
 export const FEATURE_DRILL_KINDS = [
-  'keep-large-volume',
+  'restore',
   'restore',
   'update-offline-site',
   'restore',

@@ -1,5 +1,4 @@
 /** Counts what has happened to each feature, so that a run shows what it has really covered. */
-import { KNOWN_FAILURES } from './known-failures.ts'
 
 const EVENTS = {
   deployments: [
@@ -20,7 +19,6 @@ const EVENTS = {
   backups: ['snapshots', 'restores', 'interrupted restores'],
   managers: ['replaced'],
   'large volumes': ['move', 'copy', 'standby', 'backup', 'found intact'],
-  'known failures': Object.keys(KNOWN_FAILURES),
 } as const
 
 type Topic = keyof typeof EVENTS

@@ -18,7 +18,6 @@ import { Till } from './combined/till.ts'
 import { Disturbances } from './disturbances.ts'
 import { Expectations } from './expectations.ts'
 import { Machine } from '../harness/machine.ts'
-import { KNOWN_FAILURES, type KnownFailure } from './known-failures.ts'
 import { Pair } from './pair.ts'
 import { NODES, PAIR_NODES, SITES, siteOf } from './plan.ts'
 import { Rows } from './rows.ts'
@@ -130,11 +129,6 @@ export class World {
   note(text: string): void {
     assert(!this.hasEnded)
     process.stdout.write(`${new Date().toISOString().slice(11, 21)} ${text}\n`)
-  }
-
-  reportKnownFailure(failure: KnownFailure, evidence: string): void {
-    this.note(`KNOWN FAILURE ${failure}: ${KNOWN_FAILURES[failure]}\n  ${evidence}`)
-    this.tally.add('known failures', failure)
   }
 
   /** Runs the CLI without adding to the history. */

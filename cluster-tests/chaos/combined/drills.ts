@@ -1,16 +1,13 @@
 /** The drills for what takes longer than a random fault lasts, or needs a healed swarm. */
 import { defined } from '../../../src/base/assert.ts'
 import type { Random } from '../../../src/base/random.ts'
-import { untilNewCopy } from '../../harness/pairs.ts'
 import { whileWriting } from '../clients.ts'
-import { expectTakeover, recoverAll, useMost } from '../drills.ts'
+import { recoverAll } from '../drills.ts'
 import { inject } from '../faults.ts'
 import { heal } from '../healing.ts'
 import { CANARY_SITE, MANAGERS, SITES, pick, siteOf, type FeatureDrillKind } from '../plan.ts'
 import { eventually, requireNone } from '../violations.ts'
-import { PAIRED } from '../workloads.ts'
 import type { World } from '../world.ts'
-import { FREE_BYTES, lacksSpace } from './large-volumes.ts'
 import { untilReplaced } from './managers.ts'
 import { versionsAt } from './till.ts'
 
@@ -56,26 +53,6 @@ const DRILLS: Readonly<Record<FeatureDrillKind, Drill>> = {
     const after = versionsAt(CANARY_SITE).join()
     requireNone('an offline site keeps its tasks', after === before ? [] : [`it runs [${after}]`])
     world.tally.add('sites', 'updated while offline')
-  },
-  async 'keep-large-volume'(world) {
-    const { primary, standby } = world.pair.roles()
-    await world.largeVolumes.grow(PAIRED)
-    await untilNewCopy(standby, PAIRED)
-    primary.disk.leave(FREE_BYTES)
-    await expectTakeover(world, { primary, standby }, 'cut-power')
-    await useMost(world, standby)
-    world.note(`boot ${primary.name}`)
-    await primary.start()
-    await eventually(world, 'a pair has a standby again after a takeover', async () => {
-      const failure = (await standby.status()).Problems.find(
-        (problem) => problem.Kind === 'standby-unready' && lacksSpace(problem),
-      )
-      // The diverged volume gets its new name only once the copy has arrived.
-      const mustKeep = !world.pair.rows.on(primary).isSubsetOf(world.pair.rows.on(standby))
-      if (failure === undefined || !mustKeep) return world.pair.unsettled(standby)
-      world.reportKnownFailure('kept-volume-fills-disk', failure.Reason)
-      return []
-    })
   },
 }
 

@@ -17,7 +17,7 @@ import type { Feature } from './feature.ts'
 const FILE = 'large'
 const FILE_BYTES = 64 * 2 ** 20
 /** Too little for the file, and enough for everything else that a node writes in that time. */
-export const FREE_BYTES = 56 * 2 ** 20
+const FREE_BYTES = 56 * 2 ** 20
 
 const TRANSFERS: Readonly<Record<Transfer, { service: string; problem: string }>> = {
   move: { service: 'moving', problem: 'volume-move-stuck' },
@@ -48,7 +48,7 @@ export class LargeVolumes implements Feature {
     const [manager, source] = [world.machine(0), defined(world.machineOf(service), 'a task')]
     world.note(`FAULT no space for a ${transfer} of ${service} on ${source.name}`)
     for (const machine of world.machines) if (machine !== source) machine.disk.leave(FREE_BYTES)
-    await this.grow(service)
+    await this.#grow(service)
     // A backup begins with a copy on the same disk.
     if (transfer === 'backup') source.disk.leave(FREE_BYTES)
     if (transfer === 'move') await drain(world, manager, source)
@@ -66,7 +66,7 @@ export class LargeVolumes implements Feature {
   }
 
   /** Adds a file that can be neither compressed nor deduplicated. */
-  async grow(service: string): Promise<void> {
+  async #grow(service: string): Promise<void> {
     const world = this.#world
     const source = defined(world.machineOf(service), 'a task')
     const [content, staged] = [randomBytes(FILE_BYTES), join(source.disk.path, FILE)]
@@ -105,6 +105,6 @@ export class LargeVolumes implements Feature {
   }
 }
 
-export function lacksSpace({ Reason }: Problem): boolean {
+function lacksSpace({ Reason }: Problem): boolean {
   return /\bspace\b|\bfull\b/.test(Reason)
 }
