@@ -225,6 +225,7 @@ export class LocalImageCommands implements ImageCommands {
         (image) =>
           !needed.has(image.digest) &&
           !inUse.has(image.digest) &&
+          !retention.awaitsDeployment(image.digest) &&
           (options.isAll || image.tags.length === 0) &&
           options.matchesFilters(image),
       )

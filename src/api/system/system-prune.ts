@@ -31,10 +31,11 @@ async function prune(
   const volumes = withVolumes
     ? (await pruneVolumes(components, { ...request, apiVersion: PRUNES_ANONYMOUS_SINCE })).body
     : undefined
-  const query = new URLSearchParams({ filters: imageFilters })
-  const { body: images } = await pruneImages(components, { ...request, query })
   const builds = components.features.find(({ pruneBuildCache }) => pruneBuildCache)
   const cache = await builds?.pruneBuildCache?.(request)
+  // Images come last, because they are the only part that fails without a leader.
+  const query = new URLSearchParams({ filters: imageFilters })
+  const { body: images } = await pruneImages(components, { ...request, query })
   const parts = [containers, volumes, images, cache]
   return json({
     ContainersDeleted: containers.ContainersDeleted,

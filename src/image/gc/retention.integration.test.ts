@@ -247,6 +247,23 @@ test('a channel’s image expires unless it is required or a user has tagged it'
   t.deepEqual(await listTags(stores.node), ['app:1', 'app:3', 'mine:1', 'pulled:1'])
 })
 
+test('pruning keeps a channel’s image until it has been deployed', async (t) => {
+  await using fixture = await Fixture.create()
+  const stores = { peer: await fixture.openPeer(), node: await fixture.openNode() }
+  const pruneWith = async (...wanted: string[]): Promise<readonly string[]> => {
+    fixture.wanted = new Set(wanted)
+    const { untagged } = await stores.node.commands.prune({
+      isAll: true,
+      isInSwarm: true,
+      matchesFilters: () => true,
+      withImagesInUse: (work) => work(new Set()),
+    })
+    return untagged
+  }
+  await receive(stores, 'app:1', 'channel')
+  t.deepEqual([await pruneWith(), await pruneWith('app:1'), await pruneWith()], [[], [], ['app:1']])
+})
+
 tmpfsTest('room is made in order, even after a restart, and a loaded image stays', async (t) => {
   await using fixture = await Fixture.create()
   using _disk = mountSmallDisk(fixture, '12m')

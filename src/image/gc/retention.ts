@@ -67,6 +67,11 @@ export class Retention {
     for (const digest of digests) this.#importedMs.set(digest, this.#components.clock.monotonicMs())
   }
 
+  /** Whether a channel has just imported the image, and the swarm does not refer to it yet. */
+  awaitsDeployment(digest: Digest): boolean {
+    return this.#isRecent(this.#importedMs.get(digest))
+  }
+
   /**
    * Records a peer's request for a manifest or index as a use, because the peer probably needs the
    * image.
@@ -127,7 +132,7 @@ export class Retention {
   async replaceable(kind: ImageKind, isUrgent: boolean): Promise<readonly Digest[]> {
     const isReplaceable = (digest: Digest): boolean => {
       const isUnused = !this.#isRecent(this.#lastUsedMs.get(digest))
-      if (kind === 'old channel images') return !this.#isRecent(this.#importedMs.get(digest))
+      if (kind === 'old channel images') return !this.awaitsDeployment(digest)
       return kind === 'fetched images' ? isUrgent || isUnused : isUrgent && isUnused
     }
     const candidates = [...this.#components.tags.images()].filter(
