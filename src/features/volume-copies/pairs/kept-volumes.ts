@@ -6,7 +6,7 @@
 import { deadline } from '../../../base/deadline.ts'
 import { ignoreCode } from '../../../base/errors.ts'
 import { formatVolumes } from '../../../control/model/task-volumes.ts'
-import { bytesAboveReserve, diskUsage, spareBytes } from '../../../host/disk-space.ts'
+import { bytesAboveReserve, spareBytes } from '../../../host/disk-space.ts'
 import { syncFileSystems } from '../../../host/files/durable-directory.ts'
 import { readMountTable } from '../../../host/mount-table.ts'
 import type { Volume } from '../../../store/specs/local-volume.ts'
@@ -65,8 +65,7 @@ export async function removeOldest(
   const { volumes, diskSpace, clock } = components
   const { root } = volumes.copies
   const fits = async (bytes: number): Promise<boolean> => bytes <= (await bytesAboveReserve(root))
-  // `reclaim` frees nothing for more than the whole disk.
-  const mostBytes = Math.min(Math.max(...targets), diskUsage(root).sizeBytes)
+  const mostBytes = Math.max(...targets)
   const { waitingSinceMs = clock.monotonicMs() } = data
   data.waitingSinceMs = undefined
   if (await fits(mostBytes)) return
