@@ -235,10 +235,16 @@ export class Observations {
     this.#forgetOldFailures(nowMs)
   }
 
-  /** During a backoff, too few rejections fit into the window to move a slot off a broken node. */
+  /**
+   * During a backoff, too few rejections fit into the window to move a slot off a broken node.
+   * A count at the maximum expires, or all nodes would end up equal, and only one would be tried.
+   */
   #renewFailures(task: Task, nowMs: number): void {
     const suffix = failureKey('', task)
-    for (const [key, times] of [...this.#failures].filter(([other]) => other.endsWith(suffix)))
+    const renewed = [...this.#failures].filter(
+      ([key, times]) => key.endsWith(suffix) && times.length < FAILURES_KEPT_MAX,
+    )
+    for (const [key, times] of renewed)
       this.#setFailures(key, recentTimes(times, nowMs).fill(nowMs))
   }
 

@@ -63,6 +63,22 @@ test('a backoff does not keep a slot on a broken node', async (t) => {
   t.is(tried.size, 4)
 })
 
+test('a slot that has been rejected for hours is still tried on every node', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.start(2)
+  swarm.behaviours.set('bad:1', 'reject')
+  const id = swarm.createService(withImage(serviceSpec('web'), 'bad:1'))
+  await swarm.settle(4 * 3_600_000)
+  const earlier = new Set(swarm.tasks(id).map((task) => task.id))
+  const tried = new Set<string>()
+  for (let minutes = 0; minutes < 30; minutes++) {
+    await swarm.settle(60_000)
+    for (const task of swarm.tasks(id)) if (!earlier.has(task.id)) tried.add(task.nodeId)
+  }
+  tried.delete('')
+  t.is(tried.size, 2)
+})
+
 test('a rejected slot keeps the delay that its service has set', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.start(1)
