@@ -28,6 +28,11 @@ function repository(...contents: readonly SnapshotContent[]): Snapshot[] {
   return parseSnapshots(JSON.stringify([foreign, ...listed.toReversed()]))
 }
 
+/** Each letter of `hosts` is the host of one snapshot. */
+function madeOn(hosts: string, snapshots: readonly Snapshot[]): Snapshot[] {
+  return snapshots.map((snapshot, index) => ({ ...snapshot, hostname: hosts.charAt(index) }))
+}
+
 test('retention counts by volume ID and sequence, whatever the hosts and clocks', (t) => {
   const [lost, fresh] = [content({ db: 'lost' }), content({ db: 'fresh' })]
   const other = content({ db: 'fresh' }, 'report.1')
@@ -165,7 +170,7 @@ test('a node that is cut off neither pushes out nor hides the snapshots after a 
 
 test('a takeover that may still be undone leaves the primary its count of snapshots', (t) => {
   const next = on('a', 'b')
-  const snapshots = repository(on('a'), on('a'), next)
+  const snapshots = madeOn('aab', repository(on('a'), on('a'), next))
   const expired = (isProvisional: boolean) =>
     expiredSnapshots(snapshots, next, 1, { isProvisional }).map(({ id }) => id)
   t.deepEqual(expired(true), ['a2', 'a0'])
@@ -175,8 +180,15 @@ test('a takeover that may still be undone leaves the primary its count of snapsh
 test('snapshots expire even if every backup follows a takeover that may be undone', (t) => {
   const branches = ['a', 'b', 'c', 'd', 'e']
   const snapshots = repository(...[1, 2, 3, 4].map((count) => on(...branches.slice(0, count))))
-  const expired = expiredSnapshots(snapshots, on(...branches), 2, { isProvisional: true })
+  const options = { isProvisional: true }
+  const expired = expiredSnapshots(madeOn('abab', snapshots), on(...branches), 1, options)
   t.is(expired.map(({ id }) => id).join(), 'a1,a0')
+})
+
+test("a restore after a takeover does not push out the old primary's last snapshot", (t) => {
+  const snapshots = madeOn('abb', repository(on('a'), on('a', 'b'), on('a', 'b')))
+  const expired = expiredSnapshots(snapshots, on('a', 'b', 'c'), 1, { isProvisional: true })
+  t.is(expired.map(({ id }) => id).join(), 'a1')
 })
 
 test("restic's error names the clock if it makes the S3 server unusable", (t) => {

@@ -97,8 +97,8 @@ export function parseSnapshots(output: string): Snapshot[] {
  * Snapshots of kept volumes are counted separately.
  *
  * While `isProvisional`, the branch may still lose to the one that it was started from, whose
- * snapshots may also be newer than the copy on which it began. Those are then counted
- * separately. They cannot all stay, because every backup may follow a takeover.
+ * snapshots may also be newer than the copy on which it began. Earlier branches then have a count
+ * for each node. They cannot all stay, because every backup may follow a takeover.
  */
 export function expiredSnapshots(
   earlier: readonly Snapshot[],
@@ -114,13 +114,13 @@ export function expiredSnapshots(
       snapshot.service === content.service && leadsTo(content, snapshot, earlier.slice(0, position))
     )
   })
-  const ownCounts = new Map(content.volumes.map(({ id }) => [id, 1]))
-  const inheritedCounts = new Map<string, number>()
-  return own.toReversed().filter(({ volumes }) => {
-    const counts = isProvisional && !volumes.some(isOnBranch) ? inheritedCounts : ownCounts
-    for (const { id } of volumes) counts.set(id, (counts.get(id) ?? 0) + 1)
+  const counts = new Map(content.volumes.map(({ id }) => [id, 1]))
+  return own.toReversed().filter(({ volumes, hostname }) => {
+    const isInherited = isProvisional && !volumes.some(isOnBranch)
+    const keys = volumes.map(({ id }) => (isInherited ? `${id} ${hostname}` : id))
+    for (const key of keys) counts.set(key, (counts.get(key) ?? 0) + 1)
     const isRelated = volumes.some(({ id }) => content.volumes.some((other) => other.id === id))
-    return isRelated && volumes.every(({ id }) => (counts.get(id) ?? 0) > keep)
+    return isRelated && keys.every((key) => (counts.get(key) ?? 0) > keep)
   })
 }
 
