@@ -392,6 +392,18 @@ test('boots with the same old date stay in order, after the last one that had th
   t.deepEqual(timesAt(NIGHT_MS - HOUR_MS), ['0', '0?', '1?', '1?'], 'the floor may lag')
 })
 
+test('a boot that was far ahead moves no later ones while the clock has an old date', (t) => {
+  const oldMs = NIGHT_MS - 24 * HOUR_MS
+  const entries = [
+    during('a', 5_000, NIGHT_MS + 4_000 * HOUR_MS),
+    during('b', 5_000, NIGHT_MS),
+    during('c', 5_000, oldMs),
+  ]
+  const now = { boot: 'c', uptimeMs: 5_000, wallMs: oldMs, floorMs: NIGHT_MS + HOUR_MS }
+  const hours = withCorrectedTimes(entries, now).map(({ atMs }) => (atMs - NIGHT_MS) / HOUR_MS)
+  t.deepEqual(hours, [0, 1, 4_000])
+})
+
 test('setting the clock after the start is recorded once', async (t) => {
   const [clock, messages] = [new ManualClock(), [] as string[]]
   const record = ({ message }: Occurrence) => void messages.push(message)

@@ -9,6 +9,9 @@ import type { Recorder, SentEntry, StoredEntry } from './entry.ts'
 /** Smaller differences between clocks are left alone. */
 export const TOLERANCE_MS = 10_000
 
+/** The floor omits the time without power. A boot that is further ahead of it had a wrong clock. */
+const FLOOR_LAG_MS_MAX = 30 * 86_400_000
+
 /** The clock is checked at doubling intervals, for about an hour after the daemon starts. */
 const CHECK_DELAYS_MS = [1, 2, 4, 8, 16, 32, 64].map((minutes) => minutes * 60_000)
 
@@ -33,6 +36,7 @@ export function withCorrectedTimes(entries: readonly StoredEntry[], now: Now): S
   const boots = Map.groupBy(entries, ({ boot }) => boot)
   const { floorMs = 0 } = now
   const isNowBehind = now.wallMs < Math.max(EARLIEST_TIME_MS, floorMs - TOLERANCE_MS)
+  const latestMs = isNowBehind ? (now.floorMs ?? Infinity) + FLOOR_LAG_MS_MAX : now.wallMs
   let previousEndMs = 0
   const corrected = [...boots].flatMap(([boot, own]): SentEntry[] => {
     if (boot === NO_BOOT) return own
@@ -52,7 +56,7 @@ export function withCorrectedTimes(entries: readonly StoredEntry[], now: Now): S
     })
     // A clock that was far ahead must not push the later boots into the future.
     const endMs = bootedMs + lastUptimeMs
-    if (endMs <= now.wallMs || isNowBehind) previousEndMs = endMs
+    if (endMs <= latestMs) previousEndMs = endMs
     return dated
   })
   return corrected.toSorted((a, b) => a.atMs - b.atMs)
