@@ -62,23 +62,17 @@ export async function removeOldest(
   data: PairData,
   { targets, purpose, followsTakeover, backup, signal }: Goal,
 ): Promise<void> {
-  const { volumes, diskSpace, clock } = components
+  const { volumes, clock } = components
   const { root } = volumes.copies
   const fits = async (bytes: number): Promise<boolean> => bytes <= (await bytesAboveReserve(root))
   const mostBytes = Math.max(...targets)
-  const { waitingSinceMs = clock.monotonicMs() } = data
-  data.waitingSinceMs = undefined
+  // Each attempt starts with a lower estimate, which must not end the wait of a higher one.
+  if (data.removalWait && (await fits(data.removalWait.bytes))) data.removalWait = undefined
   if (await fits(mostBytes)) return
   const candidates = await findCandidates(components, data, followsTakeover)
   if (candidates.length === 0) return
-  const mustExhaust = clock.monotonicMs() - waitingSinceMs < LEADER_WAIT_MS
-  const free = await diskSpace
-    .reclaim(mostBytes, { signal, mustExhaust })
-    .catch(ignoreCode('UNAVAILABLE'))
-  if (free === undefined) {
-    data.waitingSinceMs = waitingSinceMs
-    return
-  }
+  const free = await maybeReclaim(components, data, mostBytes, signal)
+  if (free === undefined) return
   const removable = candidates.flat().map(({ mountpoint }) => mountpoint)
   const others = (await Promise.all([...data.names, ...data.keptAs].map((n) => volumes.find(n))))
     .flatMap((volume) => volume?.mountpoint ?? [])
@@ -101,6 +95,22 @@ export async function removeOldest(
     )
     await remove(components, data, names, notices.join('; and '))
   }
+}
+
+/** Returns the free bytes, or undefined while the replaceable data is worth waiting for. */
+async function maybeReclaim(
+  { diskSpace, clock }: PairComponents,
+  data: PairData,
+  bytes: number,
+  signal: AbortSignal,
+): Promise<number | undefined> {
+  const wait = data.removalWait ?? { sinceMs: clock.monotonicMs(), bytes }
+  const mustExhaust = clock.monotonicMs() - wait.sinceMs < LEADER_WAIT_MS
+  const options = { signal, mustExhaust }
+  const free = await diskSpace.reclaim(bytes, options).catch(ignoreCode('UNAVAILABLE'))
+  if (free === undefined) data.removalWait = { ...wait, bytes }
+  else if (mustExhaust || bytes >= wait.bytes) data.removalWait = undefined
+  return free
 }
 
 /** Returns the volumes of each takeover that may go, oldest first. */

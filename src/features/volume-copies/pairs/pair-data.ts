@@ -58,8 +58,8 @@ export class PairData {
   mountError: string | undefined
   /** The number of copies since the daemon started. */
   copyCount = 0
-  /** Since when the removal of a kept volume has waited for replaceable data to go first. */
-  waitingSinceMs: number | undefined
+  /** Set while the removal of a kept volume waits for replaceable data to make room first. */
+  removalWait: { readonly sinceMs: number; readonly bytes: number } | undefined
   readonly #components: PairComponents
   readonly #startedMs: number
   #local: LocalPair
