@@ -52,6 +52,7 @@ const PROBES = {
   runc: () => commandError('runc', '--version'),
   runsc: () => commandError('runsc', '--version'),
   restic: () => commandError('restic', 'version'),
+  xz: () => commandError('xz', '--version'),
   xfs: () => commandError('mkfs.xfs', '-V'),
   btrfs: () => commandError('mkfs.btrfs', '--version'),
   keepalived: () => commandError('keepalived', '--version'),

@@ -24,7 +24,8 @@ const MAX_LINKS = 16
 /** A staged archive. Call {@link discard} when done; it leaves committed blobs in place. */
 export class Archive implements BlobReader {
   readonly #store: ContentStore
-  readonly #reserve: DiskReserve | undefined
+  /** Set only while the tar is read. Later, the caller holds the lock that making room needs. */
+  #reserve: DiskReserve | undefined
   readonly #files = new Map<string, StagedBlob>()
   readonly #links = new Map<string, string>()
   readonly #byDigest = new Map<Digest, StagedBlob>()
@@ -50,6 +51,7 @@ export class Archive implements BlobReader {
     const archive = new Archive(store, reserve)
     try {
       await archive.#read(tar, signal)
+      archive.#reserve = undefined
       return archive
     } catch (error) {
       await archive.discard()

@@ -27,7 +27,7 @@ import { unchecked } from '../../base/testing/mesh-methods.ts'
 import { diskUsage } from '../../host/disk-space.ts'
 import { CHECK_INTERVAL_MS, Reclaimer } from '../../host/reclaimer.ts'
 import { nameImages } from '../archives/image-loader.ts'
-import type { Digest } from '../oci/digest.ts'
+import { sha256, type Digest } from '../oci/digest.ts'
 import type { ImageSource } from '../storage/tag-table.ts'
 
 /** The node under test, and a peer that it can fetch images from. */
@@ -405,3 +405,19 @@ for (const [step, freeBytes] of [
     t.deepEqual(readdirSync(`${path}/ingest`), [])
   })
 }
+
+const xzTest = testRequiring('root', 'mounts', 'xz')
+
+xzTest('a load that fills the disk with an xz layer does not wait for its own lock', async (t) => {
+  await using fixture = await Fixture.create()
+  using _disk = mountSmallDisk(fixture, '12m')
+  const { diskSpace, path } = fixture
+  await load(await fixture.openPeer(), largeArchive('fetched:1', 5 * MEGABYTE))
+  await using node = await fixture.openNode()
+  await node.ensure('fetched:1')
+  const layer = buildTar([{ path: 'large', content: Buffer.alloc(2 * MEGABYTE, 'x') }])
+  const compressed = execFileSync('xz', ['-c'], { input: layer })
+  writeFileSync(`${path}/other`, Buffer.alloc((await diskSpace.reclaim(0)) - MEGABYTE))
+  await load(node, dockerArchive(['web:1'], [compressed], { diffIds: [sha256(layer)] }))
+  t.deepEqual(await listTags(node), ['web:1'])
+})
