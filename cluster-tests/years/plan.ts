@@ -35,7 +35,8 @@ export function planWeek(seed: number, round: number): WeekPlan {
   const pick = <T>(choices: readonly T[]): T => at(choices, random.integer(choices.length))
   return {
     cut: pick(CUTS),
-    earlyCutMs: round % 4 === 3 ? random.integer(EARLY_CUT_MS_MAX) : undefined,
+    // This includes every other round that restores a backup.
+    earlyCutMs: round % 4 === 2 ? random.integer(EARLY_CUT_MS_MAX) : undefined,
     clocks: [pick(CLOCKS), pick(CLOCKS)],
     restoresBackup: round % RESTORE_INTERVAL === 0,
   }

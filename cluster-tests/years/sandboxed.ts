@@ -58,8 +58,11 @@ async function runRound(): Promise<Round> {
   await week.run(plan)
   if (plan.restoresBackup) {
     const weeks = await site.office.restoreWeeks(site.repository.file)
-    if (new Set(weeks).size !== journal.week)
-      throw new Error(`the latest backup has ${weeks.length} of ${journal.week} rows`)
+    // After an early cut, the backup may precede the repetition of this week's write.
+    const { copiedWeek } = journal
+    const count = new Set(weeks.filter((number) => number <= copiedWeek)).size
+    if (count !== copiedWeek)
+      throw new Error(`the latest backup has ${count} of ${copiedWeek} rows`)
   }
   const { Problems } = await site.boxes[0].status()
   const problems = [...new Set(Problems.map(({ Kind }) => Kind))]
