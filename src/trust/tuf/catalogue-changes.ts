@@ -52,8 +52,9 @@ export function withoutOutdatedPaths(catalogue: Catalogue, serial: number): Cata
     return newestFirst.map((version, age) => ({ name, version, age })).slice(1)
   })
   let result = catalogue
-  for (const { name, version } of steps.toSorted((a, b) => b.age - a.age)) {
-    if (result.entries.size <= BUNDLED_ENTRIES_MAX) break
+  for (const { name, version, age } of steps.toSorted((a, b) => b.age - a.age)) {
+    // A rollback needs the previous bundle, so it stays for as long as it fits at all.
+    if (result.entries.size <= (age === 1 ? ENTRIES_MAX : BUNDLED_ENTRIES_MAX)) break
     const own = result.entries.get(bundlePath(name))
     if (own === undefined || isBundlePruned(result, { name, version })) continue
     const marker = { ...own, prunedBefore: version + 1 }

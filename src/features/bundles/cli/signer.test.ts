@@ -111,3 +111,14 @@ for (const [count, weeks] of [
     t.is(verifyImage(store, image, { acceptsSuperseded: false }).kind, 'signed')
   })
 }
+
+test('the previous bundle keeps its tags for as long as they fit', (t) => {
+  const end = [1, 2, 3].reduce((catalogue, version) => {
+    const tags = Array.from({ length: 480 }, (_, index) => `${index}-${version}`)
+    return withBundle(catalogue, manifestOf('shop', version, tags))
+  }, emptyCatalogue(86_400))
+  t.deepEqual(
+    ['0-1', '0-2', '0-3'].map((tag) => end.entries.has(pathOf(tag))),
+    [false, true, true],
+  )
+})
