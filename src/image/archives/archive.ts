@@ -154,6 +154,7 @@ export class Archive implements BlobReader {
       this.#links.set(path, memberPath(folder + link))
     }
     if (entry.type !== 'file') return undefined
+    await this.#reserve?.assertFits(entry.sizeBytes)
     const blob = await this.#stage()
     this.#files.set(path, blob)
     return blob
