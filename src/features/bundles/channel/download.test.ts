@@ -2,7 +2,7 @@
 import { execFileSync, spawnSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createServer, type RequestListener } from 'node:http'
 import { createServer as createTlsServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
@@ -176,4 +176,20 @@ test("a message masks the site's values", (t) => {
     publicText('port "8x" of 8x: a"b-cd, "a\\"b-cd"\n  line two', values),
     'port "******" of 8x: ******, "******"; ******',
   )
+})
+
+test('a download makes room before it creates its directory', async (t) => {
+  const parent = mkdtempSync(join(tmpdir(), 'skein-channel-'))
+  t.teardown(() => rmSync(parent, { recursive: true }))
+  const directory = join(parent, 'downloads')
+  const fetch = httpTransport(systemClock, { environment: {}, certsDirectory: parent })
+  const url = await serve(t, (_request, response) => response.end(CONTENT))
+  const source = new HttpSource({ clock: systemClock, fetch }, url, {})
+  const reclaim = (bytes: number) => {
+    t.false(existsSync(directory))
+    return Promise.resolve(bytes)
+  }
+  const download = { source, directory, diskSpace: { reclaim }, signal, onProgress: () => {} }
+  await downloadParts([{ name: 'file', sizeBytes: CONTENT.length }], download)
+  t.deepEqual(readFileSync(join(directory, 'file')), CONTENT)
 })

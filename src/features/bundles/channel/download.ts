@@ -30,7 +30,6 @@ export async function downloadParts(
   download: Download,
 ): Promise<boolean> {
   const { directory, onProgress } = download
-  await mkdir(directory, { recursive: true, mode: 0o700 })
   const sizes = await Promise.all(parts.map(({ name }) => sizeOf(join(directory, name))))
   const heldBytes = sizes.reduce((sum, size) => sum + size, 0)
   const missingBytes = totalBytes(parts) - heldBytes
@@ -39,6 +38,7 @@ export async function downloadParts(
     const supply = `the leader has ${sizeText(freeBytes)} free`
     throw new Setback('postponed', `the download needs ${sizeText(missingBytes)}, but ${supply}`)
   }
+  await mkdir(directory, { recursive: true, mode: 0o700 })
   let [earlierBytes, isResumed] = [0, heldBytes > 0]
   for (const part of parts) {
     const offset = earlierBytes
