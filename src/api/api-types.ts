@@ -42,6 +42,8 @@ export interface SystemPruneJson {
   readonly ImagesDeleted: readonly RemovalJson[]
   /** In bytes, including the build cache. */
   readonly SpaceReclaimed: number
+  /** Why the images were not pruned, if everything else was. */
+  readonly ImagesError?: string
 }
 
 export type StatsQuery = {

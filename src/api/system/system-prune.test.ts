@@ -17,6 +17,6 @@ test('without a leader, the build cache is pruned and the images are reported', 
   })
   t.teardown(() => fixture.close())
   const response = await send(fixture.socketPath, { method: 'POST', path: '/skein/prune' })
-  t.regex(response.text, /there is no leader/)
+  t.like(JSON.parse(response.text), { SpaceReclaimed: 1, ImagesError: 'there is no leader' })
   t.true(hasPrunedCache)
 })

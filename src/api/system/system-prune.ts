@@ -1,4 +1,5 @@
 /** `POST /skein/prune`: Docker's prune routes for everything that takes disk space, on any node. */
+import { isSwarmError } from '../../base/errors.ts'
 import { Filters } from '../../http/filters.ts'
 import { PRUNE_FILTERS } from '../../http/prune-filters.ts'
 import { json, type JsonReply } from '../../http/reply.ts'
@@ -33,14 +34,23 @@ async function prune(
     : undefined
   const builds = components.features.find(({ pruneBuildCache }) => pruneBuildCache)
   const cache = await builds?.pruneBuildCache?.(request)
-  // Images come last, because they are the only part that fails without a leader.
-  const query = new URLSearchParams({ filters: imageFilters })
-  const { body: images } = await pruneImages(components, { ...request, query })
-  const parts = [containers, volumes, images, cache]
-  return json({
+  const pruned = {
     ContainersDeleted: containers.ContainersDeleted,
     VolumesDeleted: volumes?.VolumesDeleted ?? [],
-    ImagesDeleted: images.ImagesDeleted ?? [],
-    SpaceReclaimed: parts.reduce((sum, part) => sum + (part?.SpaceReclaimed ?? 0), 0),
-  })
+    ImagesDeleted: [],
+    SpaceReclaimed: [containers, volumes, cache].reduce(
+      (sum, part) => sum + (part?.SpaceReclaimed ?? 0),
+      0,
+    ),
+  }
+  // Images come last, because they are the only part that fails without a leader.
+  try {
+    const query = new URLSearchParams({ filters: imageFilters })
+    const { body: images } = await pruneImages(components, { ...request, query })
+    const SpaceReclaimed = pruned.SpaceReclaimed + images.SpaceReclaimed
+    return json({ ...pruned, ImagesDeleted: images.ImagesDeleted ?? [], SpaceReclaimed })
+  } catch (error) {
+    if (!isSwarmError(error, 'UNAVAILABLE')) throw error
+    return json({ ...pruned, ImagesError: error.message })
+  }
 }

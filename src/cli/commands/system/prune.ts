@@ -44,9 +44,14 @@ export const prune: Command = {
         )
       : [{ node, answer: await client.request('POST /skein/prune', { query }) }]
     for (const each of answers) console.write(report(each.node, each.answer))
+    const partial = answers.filter(({ answer }) => answer.ImagesError !== undefined)
+    for (const each of partial)
+      console.writeError(
+        `warning: node ${each.node} was not fully pruned: ${each.answer.ImagesError}\n`,
+      )
     const freedBytes = answers.reduce((sum, { answer }) => sum + answer.SpaceReclaimed, 0)
     console.write(`Total reclaimed space: ${sizeText(freedBytes)}\n`)
-    return answers.length < (nodes?.length ?? 1) ? 1 : 0
+    return partial.length > 0 || answers.length < (nodes?.length ?? 1) ? 1 : 0
   },
 }
 
