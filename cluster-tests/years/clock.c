@@ -98,5 +98,6 @@ int adjtimex(struct timex *state) {
   /* The kernel's error estimate stops growing at 16 s. */
   *state = settings->is_synchronised ? (struct timex){.status = STA_PLL}
                                      : (struct timex){.status = STA_UNSYNC, .maxerror = 16000000};
+  gettimeofday(&state->time, NULL);
   return settings->is_synchronised ? TIME_OK : TIME_ERROR;
 }
