@@ -3,8 +3,8 @@
  * time, and jumps, in either direction, only to a synchronised clock. Any other clock cannot
  * move it, and it falls behind by the time for which the daemon does not run.
  *
- * The file has two records in separate blocks, which are overwritten in turn. That needs no free
- * space, and a power cut can damage only one of them.
+ * The file has two records in separate blocks, which are overwritten in turn. That works on a
+ * full disk, and a power cut can damage only one of them.
  */
 import { constants, open, stat, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'

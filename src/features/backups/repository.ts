@@ -120,7 +120,7 @@ export class Repository {
     const result = await this.#runWithLock(args, FORGET_LOCK_ATTEMPTS)
     if (!result.isOk && LOCKED.test(result.errors)) return false
     this.restic.output(result)
-    // The prune had the only lock, so whoever was writing these files before it has ended.
+    // The prune had the only lock, so the processes that were writing these files have ended.
     for (const path of unfinished) await rm(path, { force: true })
     return true
   }

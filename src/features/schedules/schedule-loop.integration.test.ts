@@ -36,7 +36,7 @@ class World {
   id = ''
   /** A node's response about a task that the store shows as running. */
   isRunning = (): Promise<boolean> => Promise.resolve(true)
-  /** How far the leader's time floor is ahead of its wall clock. */
+  /** The lead of the leader's time floor over its wall clock. */
   floorAheadMs = 0
   leaderId = 'n0'
   #offsetMs = 0

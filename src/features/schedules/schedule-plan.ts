@@ -144,7 +144,7 @@ function watchFloor(
   const dueFloorsMs = isAhead ? { ...others, [id]: dueMs } : others
   const watched = Object.keys(dueFloorsMs).length === 0 ? status : { ...status, dueFloorsMs }
   if (!isAhead || floorMs <= dueMs + CLOCK_SKEW_MS) return watched
-  return { ...watched, obstacle: "a run is overdue, because the leader's clock has gone back" }
+  return { ...watched, obstacle: "a run is overdue, because the leader's clock has jumped back" }
 }
 
 /**

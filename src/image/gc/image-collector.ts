@@ -21,7 +21,7 @@ import type { ClockAndLog } from '../../base/components.ts'
 /** Interval between periodic collections. */
 export const COLLECTION_INTERVAL_MS = 10 * 60_000
 
-/** A transfer can hold the lock for hours, and every request for room waits in line meanwhile. */
+/** A transfer can hold the lock for hours, and every request for room waits until then. */
 export const LOCK_TIMEOUT_MS = 30_000
 
 interface CollectorComponents extends ClockAndLog {

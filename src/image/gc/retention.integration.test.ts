@@ -383,8 +383,8 @@ tmpfsTest('nothing is removed for data that would not fit on an empty disk', asy
   t.deepEqual(await listTags(stores.node), ['fetched:1'])
   await load(stores.peer, largeArchive('huge:1', 7 * MEGABYTE))
   t.is((await rejectionOf(stores.node.ensure('huge:1'))).code, 'STORAGE_FULL')
-  const refusal = await rejectionOf(load(stores.node, largeArchive('huge:2', 7 * MEGABYTE)))
-  t.regex(refusal.message, /more are needed/)
+  const error = await rejectionOf(load(stores.node, largeArchive('huge:2', 7 * MEGABYTE)))
+  t.regex(error.message, /more are needed/)
   t.deepEqual(await listTags(stores.node), ['fetched:1'])
 })
 
