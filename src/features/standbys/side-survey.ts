@@ -1,5 +1,5 @@
 /** Asks nodes for their sides of their pairs, on demand, and remembers the answers. */
-import type { LocalControls } from '../../agent/standby/interfaces.ts'
+import type { LocalControls, PairCopy } from '../../agent/standby/interfaces.ts'
 import { redactError } from '../../api/access/reader-view.ts'
 import type { ClockAndLog } from '../../base/components.ts'
 import { isSwarmError } from '../../base/errors.ts'
@@ -59,11 +59,7 @@ export class SideSurvey {
         pid: task.status.container?.pid,
       },
       obstacle: obstacle && shorten(obstacle),
-      // The age is unknown if the clock has jumped back.
-      copyAgeMs:
-        copy.takenMs === undefined || copy.takenMs > clock.wallMs()
-          ? undefined
-          : Math.min(AGE_MS_MAX, clock.wallMs() - copy.takenMs),
+      copyAgeMs: shownAgeMs(copy, clock.monotonicMs()),
       copyError: copy.error && shorten(copy.error),
       keptAs: (copy.keptAs ?? []).slice(-KEPT_MAX),
       removal: copy.removal && shorten(copy.removal),
@@ -137,4 +133,10 @@ export class SideSurvey {
 
 function shorten(text: string): string {
   return redactError(text).slice(0, TEXT_MAX).toWellFormed()
+}
+
+/** The wall clock cannot tell the age, because a machine may boot with the same date every time. */
+function shownAgeMs({ takenMonotonicMs = -Infinity }: PairCopy, nowMs: number): number | undefined {
+  const ageMs = Math.round(nowMs - takenMonotonicMs)
+  return ageMs === Infinity ? undefined : Math.min(AGE_MS_MAX, ageMs)
 }

@@ -5,6 +5,7 @@
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { LocalPair, PairCopy } from '../../../agent/standby/interfaces.ts'
+import { isClockBehind } from '../../../base/clock.ts'
 import type { BaseComponents } from '../../../base/components.ts'
 import { errorText, isSwarmError } from '../../../base/errors.ts'
 import { mismatchText } from '../../../control/volumes/claims.ts'
@@ -83,7 +84,8 @@ export class PairData {
     if (wallMs === undefined) return
     // If the wall clock was set back, the age is unknown. The time floor does not help, because it
     // does not count the time for which this node was off while its partner kept writing.
-    const ageMs = clock.wallMs() >= wallMs ? clock.wallMs() - wallMs : Infinity
+    const isKnown = clock.wallMs() >= wallMs && !isClockBehind(clock)
+    const ageMs = isKnown ? clock.wallMs() - wallMs : Infinity
     this.#taken = { wallMs, monotonicMs: clock.monotonicMs() - ageMs }
   }
 
@@ -103,6 +105,10 @@ export class PairData {
 
   get takenMs(): number | undefined {
     return this.#taken?.wallMs
+  }
+
+  get takenMonotonicMs(): number {
+    return this.#taken?.monotonicMs ?? -Infinity
   }
 
   /** Oldest first. */
@@ -288,7 +294,7 @@ export class PairData {
   }
 
   #ageMs(): number {
-    return this.#components.clock.monotonicMs() - (this.#taken?.monotonicMs ?? -Infinity)
+    return this.#components.clock.monotonicMs() - this.takenMonotonicMs
   }
 
   #readMounts(task: Task): void {

@@ -401,8 +401,18 @@ test('a copy has an unknown age after the clock has jumped back, until the next 
   t.like(b.copy, { state: 'stale' })
   t.regex(String(b.copy.error), /has an unknown age/)
   pair.skippedMs += 86_400_000
+  t.is(b.copy.takenMonotonicMs, -Infinity, 'the clock passing its time does not make it new')
   await pair.connect()
   t.is(b.copy.state, 'current')
+  t.true(Number.isFinite(b.copy.takenMonotonicMs))
+})
+
+test('a copy has an unknown age if the clock is past its time, but behind the floor', async (t) => {
+  const { pair, b } = await setUp(t, { [COPY_AGE_LABEL]: '1h' })
+  pair.disconnect()
+  Object.assign(pair.clock, { floorMs: () => pair.clock.wallMs() + 86_400_000 })
+  await b.reboot()
+  t.regex(String(b.copy.error), /has an unknown age/)
 })
 
 test("only the partner may open a session, to update the pair's volumes in this turn", async (t) => {

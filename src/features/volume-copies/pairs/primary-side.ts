@@ -71,10 +71,10 @@ export class PrimarySide {
     const uncopied = this.#turn === 0 ? 'missing' : 'stale'
     const confirmed = this.#standby?.state ?? (wasCopied ? 'current' : uncopied)
     const { state, error } = data.withAgeLimit({ state: confirmed })
-    const takenMs = state === 'missing' ? undefined : data.takenMs
+    const { takenMs, takenMonotonicMs } = state === 'missing' ? {} : data
     const [keptAs, isCopying] = [this.#standby?.keptAs, this.#finalCopy?.isPending]
     const progress = { newlyKept: this.#newlyKept, snapshots: this.#snapshots, granted, isCopying }
-    return { state, takenMs, error: this.#error ?? error, keptAs, ...progress }
+    return { state, takenMs, takenMonotonicMs, error: this.#error ?? error, keptAs, ...progress }
   }
 
   /** Describes the first copy that begins after `sinceMs`. @throws FAILED_PRECONDITION */

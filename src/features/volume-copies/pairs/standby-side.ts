@@ -50,11 +50,11 @@ export class StandbySide {
     const absentMs = nowMs - (this.#absentSinceMs ?? nowMs)
     const graceMs = Math.min(absentMs, pair.delayMs + EXTRA_WAIT_MAX_MS)
     const { state, error } = isTrying ? found : data.withAgeLimit(found, graceMs)
-    const takenMs = state === 'missing' ? undefined : data.takenMs
+    const { takenMs, takenMonotonicMs } = state === 'missing' ? {} : data
     const { error: failure, refused } = this.#failure ?? {}
     const isOld = takenMs !== undefined && data.isOld(graceMs)
     const branch = { isOld, ownWrites: this.#ownWrites, keptAs: data.keptAs }
-    return { state, takenMs, error: failure ?? error, refused, ...branch }
+    return { state, takenMs, takenMonotonicMs, error: failure ?? error, refused, ...branch }
   }
 
   /** Returns whether a pass is needed. */
