@@ -55,8 +55,12 @@ const clusterTest = testUnless(skipReason).serial
 
 test.after.always(() => rm(base, { recursive: true, force: true }))
 
-/** A script that serves its port and exits as soon as it gets the stop signal. */
-const SCRIPT = 'httpd -f -p 127.0.0.1:$PORT & trap "kill $!; exit 0" TERM; wait'
+/**
+ * A script that serves its port and exits as soon as it gets the stop signal. Until then, it keeps
+ * running even if another process has taken the port first.
+ */
+const SCRIPT =
+  'httpd -f -p 127.0.0.1:$PORT & server=$!; sleep 3600 & trap "kill $! $server; exit 0" TERM; wait'
 
 /** A cluster with one authoritative store and a replica for each other node. */
 class ReplicatedCluster extends TestCluster {
