@@ -51,7 +51,7 @@ export interface PairCopy {
   readonly state: DataState
   /** When its snapshot was taken, by this node's wall clock. For display only. */
   readonly takenMs?: number | undefined
-  /** The same moment on the monotonic clock, or -Infinity if the copy's age is unknown. */
+  /** The snapshot's time on the monotonic clock, or -Infinity if the copy's age is unknown. */
   readonly takenMonotonicMs?: number | undefined
   /** The number of copies since the daemon started. Each one ends the two nodes' branches. */
   readonly count?: number | undefined
