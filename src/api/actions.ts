@@ -13,12 +13,7 @@ import type { ServiceSpec } from '../store/specs/spec.ts'
 import type { Action } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { IMAGE_ID } from './services/image-pin.ts'
-
-/** Docker's rule for service names: a DNS name component. */
-const SERVICE_NAME = /^[a-zA-Z0-9](?:[\w-]*[A-Za-z0-9])?$/
-
-/** Maximum length of a service name, which must fit in a DNS label. */
-const SERVICE_NAME_MAX = 63
+import { NAME_RULES } from '../store/specs/object-names.ts'
 
 /**
  * Returns the ID of the service that `requestId` creates, and the actions that create it. Retrying
@@ -46,10 +41,11 @@ export function createServiceActions(
  * @throws INVALID_ARGUMENT for an invalid name, image, hostname, extra host or DNS setting
  */
 export function assertValidSpecStrings(spec: ServiceSpec, before?: ServiceSpec): void {
-  if (spec.Name.length > SERVICE_NAME_MAX) {
-    throw invalidArgument(`name must be ${SERVICE_NAME_MAX} characters or fewer`)
+  const { pattern, lengthMax } = NAME_RULES.services
+  if (spec.Name.length > lengthMax) {
+    throw invalidArgument(`name must be ${lengthMax} characters or fewer`)
   }
-  if (!SERVICE_NAME.test(spec.Name)) {
+  if (!pattern.test(spec.Name)) {
     throw invalidArgument('name must be valid as a DNS name component')
   }
   assertValidImage(spec.TaskTemplate.ContainerSpec.Image, before?.TaskTemplate.ContainerSpec.Image)

@@ -11,7 +11,7 @@ import type { Node } from '../store/tables/nodes.ts'
 import type { Service } from '../store/tables/services.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
-import { hasFullName } from '../store/task-names.ts'
+import { hasFullName, servicesNamed } from '../store/task-names.ts'
 import { shownTasks, type TaskFilter } from '../store/specs/standby.ts'
 
 /** @throws NOT_FOUND, INVALID_ARGUMENT when ambiguous */
@@ -32,7 +32,7 @@ export function findNode(store: StoreView, reference: string): Node {
 export function findService(store: StoreView, reference: string): Service {
   const exact = store.get('services', reference)
   if (exact !== undefined) return exact
-  const named = store.find('services', 'name', reference)
+  const named = servicesNamed(store, reference)
   return requireSingleMatch(
     'service',
     reference,

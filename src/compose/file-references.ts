@@ -6,7 +6,7 @@ import type { Stack } from './load.ts'
 import { PathError, type Path } from './errors.ts'
 import type { Service } from './schema.ts'
 import type { FileReference } from './service-schema.ts'
-import { nameInSwarm } from './stack-names.ts'
+import { objectName } from './stack-names.ts'
 import { ownValue } from '../base/reserved-key.ts'
 
 /** The inputs needed to build the specs of a stack's services. */
@@ -100,7 +100,7 @@ export function resolveSecretOrConfig(
   if (object === undefined) {
     throw new PathError(path, `the ${noun} "${source}" is not defined under "${kind}:"`)
   }
-  const name = nameInSwarm(context.name, source, object)
+  const name = objectName(context, kind, source)
   const id = context[kind].get(name)
   if (id === undefined) throw new PathError(path, `${noun} "${name}" not found in the swarm`)
   return { id, name }

@@ -3,6 +3,9 @@
  * recognise them.
  */
 import { STACK_LABEL } from '../store/specs/spec.ts'
+import type { Stack } from './schema.ts'
+import { ownValue } from '../base/reserved-key.ts'
+import { fittedName, type NamedKind } from '../store/specs/object-names.ts'
 
 /**
  * The label that holds the image as written in the stack file. The image in the spec is pinned to a
@@ -27,6 +30,16 @@ export function nameInSwarm(stack: string, name: string, object: Named = {}): st
   const { name: explicitName = '', external = false } = object
   if (explicitName !== '') return explicitName
   return external ? name : `${stack}_${name}`
+}
+
+/** Like `nameInSwarm`, but a Compose project gets a substitute for a name that is not valid. */
+export function objectName(
+  { stack, name }: { readonly stack: Stack; readonly name: string },
+  kind: NamedKind,
+  key: string,
+): string {
+  const fullName = nameInSwarm(name, key, kind === 'services' ? {} : ownValue(stack[kind], key))
+  return stack.dialect === 'compose' ? fittedName(kind, fullName) : fullName
 }
 
 /** Adds the stack's namespace label to `labels`. */

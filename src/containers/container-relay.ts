@@ -9,7 +9,7 @@ import * as z from 'zod'
 import { BoundedMap } from '../base/bounded-map.ts'
 import type { RemoteContainers, RemoteRequest } from './remote-containers.ts'
 import type { Caller } from '../http/callers.ts'
-import { hasFullName } from '../store/task-names.ts'
+import { hasFullName, servicesNamed } from '../store/task-names.ts'
 import type { SwarmContext } from '../cluster/interfaces.ts'
 import type { Reply } from '../http/reply.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
@@ -168,8 +168,12 @@ export class ContainerRelay implements RemoteContainers {
  */
 function resolveTask(store: StoreView, reference: string, shown?: TaskFilter): Task | undefined {
   const name = reference.replace(/^\//, '')
-  const [serviceName = '', slotOrNode, id = ''] = name.split('.')
-  const [service] = store.find('services', 'name', serviceName)
+  const parts = name.split('.')
+  // The name that a service has in its Compose file may contain dots.
+  const splits = [0, 1, 2].map((count) => Math.max(1, parts.length - count))
+  const named = (end: number) => servicesNamed(store, parts.slice(0, end).join('.'))[0]
+  const end = splits.find(named) ?? 1
+  const [service, slotOrNode, id = ''] = [named(end), parts[end], parts[end + 1]]
   if (service === undefined) {
     const prefixed = name === '' ? [] : store.findByIdPrefix('tasks', name)
     return prefixed.length === 1 ? prefixed[0] : undefined
@@ -182,8 +186,8 @@ function resolveTask(store: StoreView, reference: string, shown?: TaskFilter): T
     .toSorted((a, b) => b.meta.createdVersion - a.meta.createdVersion)
   const running = matches.filter((task) => !isTerminal(task.status.state) && !awaitsHandover(task))
   if (slotOrNode === undefined && running.length > 1) {
-    const names = running.map((task) => `${serviceName}.${task.slot || task.nodeId}`)
-    const message = `service ${serviceName} has several containers: use one of ${names.join(', ')}`
+    const names = running.map((task) => `${task.serviceName}.${task.slot || task.nodeId}`)
+    const message = `service ${name} has several containers: use one of ${names.join(', ')}`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
   return running[0] ?? matches[0]

@@ -13,7 +13,7 @@ import type { LoadedStack, Stack } from '../compose/load.ts'
 import { networkSpecs, secretOrConfigBody } from '../compose/specs/object-specs.ts'
 import { mapValues } from '../compose/specs/resolve-content.ts'
 import { buildServiceSpec } from '../compose/specs/service-spec.ts'
-import { nameInSwarm } from '../compose/stack-names.ts'
+import { objectName } from '../compose/stack-names.ts'
 import { dependenciesOf, startOrder } from '../compose/start-order.ts'
 import { VOLUMES_LABEL } from '../store/specs/service-labels.ts'
 import type { Labels, ServiceSpec } from '../store/specs/spec.ts'
@@ -60,7 +60,8 @@ export class StackDescription {
     this.#options = options
     this.#sources = sources
     const { name, base, isBundle = false } = options
-    const namesOf = (keys: readonly string[]): string[] => keys.map((key) => nameInSwarm(name, key))
+    const namesOf = (keys: readonly string[]): string[] =>
+      keys.map((key) => objectName({ stack: loaded.stack, name }, 'services', key))
     const isCompose = loaded.stack.dialect === 'compose'
     const rotation = isBundle ? '1' : undefined
     this.desired = {
@@ -96,7 +97,8 @@ export class StackDescription {
   #networks(): DesiredNetwork[] {
     const [{ stack }, { name }] = [this.#loaded, this.#options]
     const describe = (Name: string): DesiredNetwork => {
-      const isNamed = (key: string): boolean => nameInSwarm(name, key, stack.networks[key]) === Name
+      const isNamed = (key: string): boolean =>
+        objectName({ stack, name }, 'networks', key) === Name
       const Key = Object.keys(stack.networks).find(isNamed) ?? 'default'
       return { Key, Name, Location: this.#location(['networks', Key]) }
     }
@@ -110,7 +112,7 @@ export class StackDescription {
   #files(Kind: FileKind): DesiredFile[] {
     const [{ stack, variables, access }, { name }] = [this.#loaded, this.#options]
     return Object.entries(stack[Kind]).flatMap(([Key, object]) => {
-      const Name = nameInSwarm(name, Key, object)
+      const Name = objectName({ stack, name }, Kind, Key)
       const file = { Kind, Key, Name, Location: this.#location([Kind, Key]) }
       const isUsed = isReferenced(stack, Kind, Key)
       if (object.external === true) return isUsed ? file : []
@@ -151,7 +153,7 @@ export class StackDescription {
   #spec(stack: Stack, key: string): ServiceSpec {
     const { name } = this.#options
     const ids = (kind: FileKind): Map<string, string> =>
-      new Map(Object.entries(stack[kind]).map(([id, file]) => [nameInSwarm(name, id, file), '']))
+      new Map(Object.keys(stack[kind]).map((id) => [objectName({ stack, name }, kind, id), '']))
     const context = { stack, name, secrets: ids('secrets'), configs: ids('configs') }
     const spec = buildServiceSpec(key, context)
     if (stack.services[key]?.deploy?.labels?.[VOLUMES_LABEL] !== undefined) return spec

@@ -5,6 +5,9 @@
  */
 import type { Labels } from './specs/spec.ts'
 import type { Task } from './tables/tasks.ts'
+import type { Service } from './tables/services.ts'
+import type { StoreView } from './view.ts'
+import { fittedName } from './specs/object-names.ts'
 
 /** Returns the task with the slot number that Docker would have given it. */
 export function withDockerSlot(task: Task): Task {
@@ -41,4 +44,10 @@ export function taskLabels(task: Task, imageLabels: Labels = {}): Record<string,
     'com.docker.swarm.task.id': task.id,
     'com.docker.swarm.task.name': taskName(task),
   }
+}
+
+/** Finds a service by its name, or by the name that this is a substitute for. */
+export function servicesNamed(store: StoreView, name: string): readonly Service[] {
+  const exact = store.find('services', 'name', name)
+  return exact.length > 0 ? exact : store.find('services', 'name', fittedName('services', name))
 }

@@ -16,6 +16,7 @@ import { flag, timeParameter, parameter, type ApiRequest } from '../../http/requ
 import { route, skeinRoute, type Route } from '../../http/router.ts'
 import { FRAME_STREAMS, frame, streamType, textFrames } from '../../http/stream-frames.ts'
 import { currentTaskFilter } from '../standbys/standby-view.ts'
+import { fittedName } from '../../store/specs/object-names.ts'
 
 type Components = Pick<
   ApiComponents,
@@ -68,7 +69,9 @@ function stackTarget(store: StoreView, stack: string, requested: readonly string
     .flatMap(({ spec }) => (spec.Labels?.[STACK_LABEL] === stack ? spec.Name : []))
   if (names.length === 0) throw new SwarmError('NOT_FOUND', `nothing found in stack: ${stack}`)
   const services = requested.map((name) => {
-    const found = [`${stack}_${name}`, name].find((candidate) => names.includes(candidate))
+    const found = [`${stack}_${name}`, name]
+      .map((candidate) => fittedName('services', candidate))
+      .find((candidate) => names.includes(candidate))
     if (found !== undefined) return found
     const known = nameList(names.map((full) => full.replace(`${stack}_`, '')).toSorted(byName), 20)
     throw new SwarmError('NOT_FOUND', `stack ${stack} has no service ${name}; it has ${known}`)

@@ -39,9 +39,6 @@ export function translateStack(stack: Stack, scope: Scope): Stack {
       if (written.entrypoint?.join('') === '' && (written.command ?? []).length === 0) {
         own.refuse(['entrypoint'], 'an empty entrypoint leaves nothing to run; set "command"')
       }
-      if (name.includes('.')) {
-        own.refuse([], `a name cannot contain a dot; rename it, and set "container_name: ${name}"`)
-      }
       checkBraces(written, stack, own)
       checkSocket(written, own)
       const limited = withKernelSettings(withLimits(parseSettings(written, own), own))

@@ -6,7 +6,7 @@ import { PathError } from '../errors.ts'
 import type { FileAccess } from '../file-access.ts'
 import type { Variables } from '../interpolate.ts'
 import type { SecretOrConfig, Network, Stack } from '../schema.ts'
-import { DEFAULT_NETWORK, nameInSwarm, stackLabels } from '../stack-names.ts'
+import { DEFAULT_NETWORK, objectName, stackLabels } from '../stack-names.ts'
 import { ownValue } from '../../base/reserved-key.ts'
 
 interface ContentSources {
@@ -36,7 +36,9 @@ export function networkSpecs(
   )
   const found = [...used].toSorted().flatMap((item) => {
     const network = ownValue(stack.networks, item) ?? (item === DEFAULT_NETWORK ? {} : undefined)
-    return network === undefined ? [] : [{ network, fullName: nameInSwarm(name, item, network) }]
+    return network === undefined
+      ? []
+      : [{ network, fullName: objectName({ stack, name }, 'networks', item) }]
   })
   return {
     own: found
@@ -98,7 +100,7 @@ export function secretOrConfigBody(
   const object = stack[kind][key] ?? {}
   const { driver, driver_opts: Options, template_driver: template } = object
   return {
-    Name: nameInSwarm(scope.name, key, object),
+    Name: objectName({ stack, name: scope.name }, kind, key),
     Labels: stackLabels(scope.name, object.labels),
     Data: driver === undefined ? readContent(object, [kind, key], scope) : '',
     ...withoutUndefined({

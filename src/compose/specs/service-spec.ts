@@ -22,7 +22,7 @@ import {
   DEFAULT_NETWORK,
   IMAGE_LABEL,
   PROJECT_LABEL,
-  nameInSwarm,
+  objectName,
   stackLabels,
 } from '../stack-names.ts'
 import { dependenciesOf } from '../start-order.ts'
@@ -62,7 +62,7 @@ export function buildServiceSpec(name: string, context: StackContext): ServiceSp
     throw new PathError(path, 'no image specified: set "image", or set "build" and pass --build')
   }
   const spec = {
-    Name: nameInSwarm(context.name, name),
+    Name: objectName(context, 'services', name),
     Labels: {
       ...leaderDependencies(name, context),
       ...stackLabels(context.name, deploy.labels),
@@ -109,7 +109,7 @@ function leaderDependencies(dependent: string, context: StackContext): Labels {
     dependenciesOf(services, dependent)
       .filter(({ name }) => isScheduled || isPerSite(name))
       .map(({ name, condition }) => ({
-        name: nameInSwarm(context.name, name),
+        name: objectName(context, 'services', name),
         mustComplete: condition === 'service_completed_successfully',
       })),
   )
@@ -213,7 +213,7 @@ function buildNetworks(
         const path = ['services', name, 'networks', item]
         throw new PathError(path, `the network "${item}" is not defined: ${advice}`)
       }
-      const Target = nameInSwarm(stackName, item, network)
+      const Target = objectName({ stack, name: stackName }, 'networks', item)
       const { aliases = [], driver_opts: DriverOpts } = config?.[item] ?? {}
       const Aliases = NODE_NETWORKS.has(Target) ? aliases : [...aliases, name]
       return {

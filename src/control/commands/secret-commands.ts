@@ -10,12 +10,13 @@ import { isUsedForBackups } from '../../store/backup-secrets.ts'
 import { fileReferences } from '../../store/specs/file-references.ts'
 import type { SecretSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { Config } from '../../store/tables/configs.ts'
-import { FILE_NAME_CHARACTERS_MAX, type FileRotation } from '../../store/tables/file-rotation.ts'
+import type { FileRotation } from '../../store/tables/file-rotation.ts'
 import { CONTENT, type Secret } from '../../store/tables/secrets.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { assertSpecSize, updateAction } from '../model/entry-size.ts'
 import { unfinishedUpdates, describeUpdate } from '../state/unfinished-updates.ts'
+import { NAME_RULES } from '../../store/specs/object-names.ts'
 
 export type FileTable = 'secrets' | 'configs'
 
@@ -36,9 +37,6 @@ const KINDS = {
   secrets: { noun: 'secret', maxBytes: 500 * 1024 },
   configs: { noun: 'config', maxBytes: 1_000 * 1024 },
 } as const
-
-/** Docker's rules for secret and config names. */
-const NAME = /^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$/
 
 export function nounOf(table: FileTable): 'secret' | 'config' {
   return KINDS[table].noun
@@ -155,9 +153,10 @@ export function removeFile(store: StoreView, table: FileTable, file: StoredFile)
 
 function assertValidName(name: string): void {
   if (name === '') throw invalidArgument('name must be provided')
-  if (name.length <= FILE_NAME_CHARACTERS_MAX && NAME.test(name)) return
+  const { pattern, lengthMax } = NAME_RULES.secrets
+  if (name.length <= lengthMax && pattern.test(name)) return
   const rule =
-    `only ${FILE_NAME_CHARACTERS_MAX} [a-zA-Z0-9-_.] characters allowed, ` +
+    `only ${lengthMax} [a-zA-Z0-9-_.] characters allowed, ` +
     'and the start and end character must be [a-zA-Z0-9]'
   throw invalidArgument(`invalid name, ${rule}`)
 }

@@ -280,3 +280,22 @@ test('a daemon that is stopping refuses to watch a deployment', async (t) => {
   await fixture.close()
   await t.throwsAsync(client.get(path, { after: '1000000' }), { message: /stopping/ })
 })
+
+test('a project may have any name that Compose accepts', async (t) => {
+  const { deploy, skein, store, service } = await setUp(t)
+  const long = 'long-'.repeat(14)
+  const files = { secrets: { [long]: { content: 'key' } }, configs: { _: { content: 'text' } } }
+  const settings = { image: 'app:1', deploy: QUICK, networks: ['n'], secrets: [long] }
+  const project = {
+    services: { 'eu.db': settings, [long]: { ...settings, depends_on: ['eu.db'], configs: ['_'] } },
+    networks: { n: { name: '_back end' } },
+    ...files,
+  }
+  t.regex(await deploy(project, 'stack deploy').end(1), /must be valid as a DNS name/)
+  await deploy(project).end()
+  t.deepEqual(service('eu-db-71c2533d')?.spec.TaskTemplate.Networks?.[0]?.Aliases, ['eu.db'])
+  t.notRegex(await deploy(project, 'deploy --prune').end(), /Creating|Updating|Removing/)
+  t.regex(await skein('service ps s_eu.db'), /s_eu-db-71c2533d\.1/)
+  await skein(`service rm s_${long}`)
+  t.is(store.list('services').length, 1)
+})

@@ -169,7 +169,9 @@ export class Names {
   reverse(caller: Caller, address: string): string | undefined {
     for (const id of caller.networkIds) {
       const [name] = this.#reverse.get(nameKey(id, address))
-      if (name !== undefined) return `${name}.${this.#networks.get(id)?.spec.Name ?? id}`
+      const network = this.#networks.get(id)?.spec.Name ?? id
+      // A network's name may be too long for a DNS label.
+      if (name !== undefined) return /[^.]{64}/.test(network) ? name : `${name}.${network}`
     }
     return undefined
   }

@@ -15,6 +15,7 @@ import type { ServiceStep } from '../steps.ts'
 import { dataMounts, mountOf, transferCommands } from './data-transfer.ts'
 import type { DataMount, Location, Transfer } from './data-transfer.ts'
 import { pathSurvey, type NodePaths } from './host-placement.ts'
+import { fittedName } from '../../store/specs/object-names.ts'
 
 interface Deployment {
   readonly stack: string
@@ -166,7 +167,8 @@ function isPredecessor(
   if (earlier === stack || (labels[STACK_LABEL] ?? earlier) !== earlier) return false
   const members = services.filter(({ Labels }) => Labels?.[STACK_LABEL] === earlier)
   if (members.length === 0) return !services.some((spec) => mountOf(spec, name))
-  return dataMounts(members.find(({ Name }) => Name === `${earlier}_${step.name}`)).some(
+  const namesake = fittedName('services', `${earlier}_${step.name}`)
+  return dataMounts(members.find(({ Name }) => Name === namesake)).some(
     ({ source, target }) => source === name && target === mount.target,
   )
 }

@@ -6,7 +6,7 @@ import { defined } from '../../base/assert.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import type { SecretOrConfig, Service } from '../../compose/schema.ts'
 import type { Mount } from '../../compose/short-forms.ts'
-import { nameInSwarm } from '../../compose/stack-names.ts'
+import { objectName } from '../../compose/stack-names.ts'
 import { FILES_LABEL, archivePartPath } from '../../store/specs/compose-mounts.ts'
 import { PIN, VOLUMES_LABEL } from '../../store/specs/service-labels.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
@@ -88,7 +88,7 @@ export class StackDraft {
   }
 
   fullName(service: string): string {
-    return nameInSwarm(this.#name, service)
+    return objectName({ stack: this.loaded.stack, name: this.#name }, 'services', service)
   }
 
   service(name: string): Service {

@@ -10,7 +10,7 @@ import { fileError } from '../../compose/errors.ts'
 import { loadStack, type LoadedStack, type Stack } from '../../compose/load.ts'
 import { networkSpecs, secretOrConfigBody } from '../../compose/specs/object-specs.ts'
 import { buildServiceSpec } from '../../compose/specs/service-spec.ts'
-import { nameInSwarm } from '../../compose/stack-names.ts'
+import { objectName } from '../../compose/stack-names.ts'
 import { combinedError, type StackSource, type Issue } from '../../compose/stack-source.ts'
 import { noFiles } from './no-files.ts'
 import { TOO_COMPLEX_ADVICE, type LoadReport, type LoadRequest, type Outline } from './protocol.ts'
@@ -127,7 +127,7 @@ function* specsOf({ stack, variables, access }: LoadedStack, name: string): Gene
   const ids = { secrets: new Map<string, string>(), configs: new Map<string, string>() }
   for (const kind of ['secrets', 'configs'] as const) {
     for (const [key, object] of Object.entries(stack[kind])) {
-      ids[kind].set(nameInSwarm(name, key, object), '')
+      ids[kind].set(objectName({ stack, name }, kind, key), '')
       if (object.external !== true)
         yield secretOrConfigBody(stack, kind, key, { name, variables, access })
     }

@@ -1,5 +1,6 @@
 /** Rules that apply to both swarm networks and node-local networks. */
 import { invalidArgument } from '../../base/errors.ts'
+import { NAME_RULES } from './object-names.ts'
 
 /** Option that sets the MTU of containers on the network. */
 export const MTU_OPTION = 'com.docker.network.driver.mtu'
@@ -12,9 +13,6 @@ export const DEVICE_NAME = /^[a-zA-Z][a-zA-Z0-9_.-]{0,14}$/
 export const DEVICE_NAME_RULE =
   'must start with a letter and have at most 15 letters, digits, "_", "." or "-"'
 
-/** Docker's rule for object names. */
-const NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.-]*$/
-
 /** The smallest MTU that IPv4 requires, and the largest that a device supports. */
 const MTU_MIN = 576
 const MTU_MAX = 65_535
@@ -24,7 +22,7 @@ const MTU_MAX = 65_535
  * @throws INVALID_ARGUMENT
  */
 export function assertNetworkName(name: string): void {
-  if (NAME.test(name)) return
+  if (NAME_RULES.networks.pattern.test(name)) return
   const rule = 'use letters, digits, "_", "." and "-", and begin with a letter or digit'
   throw invalidArgument(`network: invalid name "${name}": ${rule}`)
 }

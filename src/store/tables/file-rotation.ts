@@ -1,8 +1,6 @@
 /** The versions of a secret or config that has been rotated. Requires the `rotation` feature. */
 import { fields, maybe, natural, text } from '../transactions/shape.ts'
-
-/** The longest name of a secret or config. */
-export const FILE_NAME_CHARACTERS_MAX = 64
+import { NAME_RULES } from '../specs/object-names.ts'
 
 /**
  * Each version is an object of its own, with content that never changes. The current one has the
@@ -25,5 +23,5 @@ export const fileRotation = maybe(fields({ name: text, version: natural }))
 /** Returns the name of a version while it is not the current one, such as `db-password.v1`. */
 export function versionName({ name, version }: FileRotation): string {
   const suffix = `.v${version}`
-  return name.slice(0, FILE_NAME_CHARACTERS_MAX - suffix.length) + suffix
+  return name.slice(0, NAME_RULES.secrets.lengthMax - suffix.length) + suffix
 }

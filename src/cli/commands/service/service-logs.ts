@@ -13,6 +13,7 @@ import { latestTask } from '../../../api/problems/task-history.ts'
 import type { ServiceJson } from '../../../api/services/service-json.ts'
 import { stackFilters } from '../../../stack/objects.ts'
 import { LogNames, type PrefixWidths } from './log-names.ts'
+import { fittedName } from '../../../store/specs/object-names.ts'
 
 export const logs: Command = {
   usage: '[OPTIONS] SERVICE|TASK',
@@ -140,7 +141,11 @@ async function findStack(
 ): Promise<Target> {
   const all = await api.services(filterQuery(stackFilters(stack)))
   if (all.length === 0) throw new CommandError(`nothing found in stack: ${stack}`)
-  const names = new Set(services.flatMap((name) => [name, `${stack}_${name}`]))
+  const names = new Set(
+    services
+      .flatMap((name) => [name, `${stack}_${name}`])
+      .map((name) => fittedName('services', name)),
+  )
   const selected = all.filter(({ Spec }) => names.size === 0 || names.has(Spec.Name))
   const widths = {
     slot: Math.max(0, ...selected.map((service) => serviceTarget(service).widths.slot)),

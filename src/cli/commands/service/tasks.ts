@@ -25,6 +25,7 @@ import type { ServiceJson } from '../../../api/services/service-json.ts'
 import { nameList } from '../../../base/wording.ts'
 import type { TaskJson } from '../../../api/services/task-json.ts'
 import { canaryText } from '../../../stack/progress/canary-progress.ts'
+import { fittedName } from '../../../store/specs/object-names.ts'
 
 /** Errors are truncated to this length unless `--no-trunc` is set. */
 const ERROR_LENGTH_MAX = 30
@@ -99,9 +100,8 @@ export const nodeTasks: Command = {
 }
 
 function findService(services: readonly ServiceJson[], reference: string): ServiceJson | undefined {
-  const exact = services.find(
-    (service) => service.ID === reference || service.Spec.Name === reference,
-  )
+  const names = [reference, fittedName('services', reference)]
+  const exact = services.find(({ ID, Spec }) => ID === reference || names.includes(Spec.Name))
   if (exact !== undefined) return exact
   const byPrefix = services.filter((service) => service.ID.startsWith(reference))
   return byPrefix.length === 1 ? byPrefix[0] : undefined

@@ -9,7 +9,7 @@ import type { Variables } from '../../../compose/interpolate.ts'
 import { loadStack, type LoadedStack, type Stack } from '../../../compose/load.ts'
 import { localFiles } from '../../../compose/local-files.ts'
 import { buildServiceSpec } from '../../../compose/specs/service-spec.ts'
-import { nameInSwarm } from '../../../compose/stack-names.ts'
+import { objectName } from '../../../compose/stack-names.ts'
 import { startOrder } from '../../../compose/start-order.ts'
 import { copyVariables, withDotEnv } from '../../../compose/variable-files.ts'
 import { errorWithFileNames, isDotEnv, loaderPath, withFileNames } from './bundle-paths.ts'
@@ -175,7 +175,7 @@ function readConfigs(loaded: LoadedStack): string[] {
 function findMistakes(loaded: LoadedStack, name: string): string[] {
   const { stack } = loaded
   const idsOf = (kind: 'secrets' | 'configs'): Map<string, string> =>
-    new Map(Object.entries(stack[kind]).map(([key, item]) => [nameInSwarm(name, key, item), '']))
+    new Map(Object.keys(stack[kind]).map((key) => [objectName({ stack, name }, kind, key), '']))
   const context = { stack, name, secrets: idsOf('secrets'), configs: idsOf('configs') }
   return [
     ...problemOf(loaded, () => startOrder(stack.services)),

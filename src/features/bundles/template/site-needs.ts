@@ -4,7 +4,7 @@ import { isReferenced } from '../../../compose/file-references.ts'
 import type { LoadedStack } from '../../../compose/load.ts'
 import { networkSpecs } from '../../../compose/specs/object-specs.ts'
 import { absolutePath } from '../../../compose/specs/resolve-content.ts'
-import { nameInSwarm } from '../../../compose/stack-names.ts'
+import { nameInSwarm, objectName } from '../../../compose/stack-names.ts'
 import { bareNames, parseEnvFile } from '../../../compose/variable-files.ts'
 import { fileName } from './bundle-paths.ts'
 import { dotEnvOf, envFilesOf, type Template } from './template.ts'
@@ -21,14 +21,17 @@ export function siteNeeds(loaded: LoadedStack, name: string, uses: readonly Vari
       const inTemplate = uses.filter(({ path }) => secretOf(path) === key).map((use) => use.name)
       const variables = [...new Set([secret.environment ?? [], inTemplate].flat())]
       const file = secret.file === undefined ? undefined : fileName(secret.file)
-      return { name: nameInSwarm(name, key, secret), file, variables }
+      return { name: objectName({ stack, name }, 'secrets', key), file, variables }
     })
   const objects = (['configs', 'volumes'] as const).flatMap((section) =>
     Object.entries<{ readonly name?: string; readonly external?: boolean }>(stack[section])
       .filter(([, { external }]) => external === true)
       .map(([key, object]) => ({
         kind: section.slice(0, -1),
-        name: nameInSwarm(name, key, object),
+        name:
+          section === 'volumes'
+            ? nameInSwarm(name, key, object)
+            : objectName({ stack, name }, section, key),
       })),
   )
   const networks = networkSpecs(stack, name)

@@ -16,7 +16,7 @@ import { loadStack, type LoadedStack } from '../../../compose/load.ts'
 import { localFiles } from '../../../compose/local-files.ts'
 import type { SecretOrConfig } from '../../../compose/schema.ts'
 import { decodeSource } from '../../../compose/source-text.ts'
-import { nameInSwarm } from '../../../compose/stack-names.ts'
+import { objectName } from '../../../compose/stack-names.ts'
 import { STACK_DIRECTORY, fileName, isDotEnv, loaderPath, withFileNames } from './bundle-paths.ts'
 import { dotEnvOf, relativeMountProblems, type Template } from './template.ts'
 import { VariableSurvey, secretOf } from './variable-survey.ts'
@@ -91,7 +91,7 @@ class SiteLoader {
       this.#secretFiles.get(path) ?? access.readBytes(path)
     for (const given of this.#site.storedSecrets?.keys() ?? []) {
       const isUsed = secrets.some(([key, secret]) => {
-        const names = [key, nameInSwarm(this.#name, key, secret)]
+        const names = [key, objectName({ stack, name: this.#name }, 'secrets', key)]
         return names.includes(given) && secret.file !== undefined
       })
       if (!isUsed) this.#notices.push(`The stack does not use --secret ${given}.`)
@@ -168,7 +168,7 @@ class SiteLoader {
 
   #checkSecretFlags({ stack }: LoadedStack): void {
     const secrets = Object.entries(stack.secrets).map(([key, secret]) => {
-      return { ...secret, key, name: nameInSwarm(this.#name, key, secret) }
+      return { ...secret, key, name: objectName({ stack, name: this.#name }, 'secrets', key) }
     })
     for (const given of this.#site.secretFiles.keys()) {
       const secret = secrets.find(({ key, name }) => given === key || given === name)
@@ -185,7 +185,7 @@ class SiteLoader {
   /** Returns the secret with the site's content. Without any, it refers to the swarm's secret. */
   #supplySecret(loaded: LoadedStack, key: string, secret: SecretOrConfig): SecretOrConfig {
     const { file, content: _content, environment, external, ...settings } = secret
-    const name = nameInSwarm(this.#name, key, secret)
+    const name = objectName({ stack: loaded.stack, name: this.#name }, 'secrets', key)
     if (external === true || secret.driver !== undefined) return secret
     const given = this.#givenSecret({ key, name })
     if (given !== undefined) return { ...settings, file: given }
