@@ -34,6 +34,8 @@ END
 FROM registry.example:5000/base:1
 COPY --link --from=1 /greeting /greeting
 COPY --from=compile /source /source
+COPY --from=compile --exclude=.* --exclude=n* /sou* /source/stage
+COPY --exclude=* --exclude=!name . /source/context
 HEALTHCHECK --start-interval=1s CMD cat /greeting
 `
 
@@ -90,7 +92,7 @@ test('docker build makes a multi-stage image that runs, and repeats it from the 
   t.deepEqual(image.Config.Healthcheck?.Test, ['CMD-SHELL', 'cat /greeting'])
   t.is(
     await runIn(node, 'shop/app', 'cat /greeting; cd /source; find . -type f | busybox sort'),
-    'hello world\n./.containerignore\n./.dockerignore\n./name\n./written\n',
+    'hello world\n./.containerignore\n./.dockerignore\n./context/name\n./name\n./stage/written\n./written\n',
   )
 
   t.is(await dockerOk(node, 'build', ...options, '-q', '-t', 'app:1', folder), `${image.Id}\n`)

@@ -12,6 +12,7 @@ import {
   ignoreUnresolved,
   openFile,
   openInRoot,
+  type Directory,
 } from '../../host/files/rooted-files.ts'
 import { TreeReader, chunksOf } from '../../host/files/tree-reader.ts'
 import { decompress } from '../../image/archives/decompression.ts'
@@ -19,6 +20,7 @@ import { DiskReserve } from '../../image/storage/disk-reserve.ts'
 import { removeEntry } from '../../host/files/tree-removal.ts'
 import { withTimeLimit } from '../../base/time-limit.ts'
 import type { DiskSpace } from '../../host/reclaimer.ts'
+import type { Exclusion } from './dockerfile/step-files.ts'
 
 /** Maximum size of a context's tar, after decompression. */
 export const CONTEXT_BYTES_MAX = 4 * 1024 ** 3
@@ -97,10 +99,7 @@ export async function findFile(
 }
 
 /** Finds the files that a source of COPY names. Its wildcards do not match a slash. */
-export async function matchFiles(
-  { directory }: BuildContext,
-  pattern: string,
-): Promise<{ isFile: boolean; mode: number }[]> {
+async function matchPaths(directory: string, pattern: string): Promise<string[]> {
   let paths = ['']
   for (const part of posix.resolve('/', pattern).split('/').slice(1)) {
     const children: string[][] = []
@@ -110,8 +109,15 @@ export async function matchFiles(
     }
     paths = children.flat()
   }
+  return paths
+}
+
+export async function matchFiles(
+  { directory }: BuildContext,
+  pattern: string,
+): Promise<{ isFile: boolean; mode: number }[]> {
   const matches = []
-  for (const path of paths) {
+  for (const path of await matchPaths(directory, pattern)) {
     await using found = await findInRoot(directory, path, { followsLast: false }).catch(
       ignoreUnresolved,
     )
@@ -130,6 +136,31 @@ async function matchNames(root: string, parent: string, pattern: string): Promis
     const rules = IgnoreRules.parse(`/${pattern.replaceAll(/\*+/g, '*')}/`, subject)
     return names.map(fromByteString).filter((name) => rules.excludes(name))
   })
+}
+
+/** Deletes what `COPY --exclude` leaves out. Only the links in the source's path are followed. */
+export async function removeExcluded(root: string, { source, patterns }: Exclusion): Promise<void> {
+  const subject = 'COPY --exclude'
+  const rules = IgnoreRules.parse(patterns.join('\n'), subject)
+  // Resolves to whether the directory is empty afterwards.
+  const prune = async (directory: Directory, prefix: string): Promise<boolean> => {
+    const names = await directory.names()
+    const pathOf = (name: string): string => prefix + fromByteString(name)
+    const verdicts = withTimeLimit(subject, () => names.map((name) => rules.excludes(pathOf(name))))
+    let isEmpty = true
+    for (const [index, name] of names.entries()) {
+      const isMixed = !verdicts[index] || rules.mayIncludeBelow(pathOf(name))
+      await using child = isMixed ? await directory.open(name) : undefined
+      const hasContent = child !== undefined && !(await prune(child, `${pathOf(name)}/`))
+      if (verdicts[index] && !hasContent) await removeEntry(directory, name)
+      else isEmpty = false
+    }
+    return isEmpty
+  }
+  for (const path of await matchPaths(root, source)) {
+    await using directory = await openInRoot(root, path)
+    if (directory !== undefined) await prune(directory, '')
+  }
 }
 
 /** Hashes the names, modes and contents of the files at `path`, but not their times. */

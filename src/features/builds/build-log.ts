@@ -59,7 +59,11 @@ export class BuildLog {
 
   /** Returns false for output of a RUN step that only looks like Buildah's. */
   #maybeBeginStep([, stageNumber = '1', stepNumber, total]: RegExpExecArray): boolean {
-    const stage = this.#components.plan.stages[Number(stageNumber) - 1]
+    const stage = [...this.#components.origins.keys()][Number(stageNumber) - 1]
+    if (typeof stage === 'string') {
+      this.#isPartial = true
+      return true
+    }
     const origins = stage && this.#components.origins.get(stage)
     const number = Number(stepNumber)
     const previous = this.#position

@@ -6,13 +6,14 @@
  * Buildah is given placeholders, and the real targets go into the OCI spec that it has written.
  * So do the proxy settings, which must not be recorded in the cache.
  */
-import { chmod, readFile, rmdir, unlink, writeFile } from 'node:fs/promises'
+import { existsSync } from 'node:fs'
+import { chmod, mkdir, readFile, rmdir, unlink, writeFile } from 'node:fs/promises'
 import { join, posix } from 'node:path'
 import { SwarmError, ignoreErrno } from '../../../base/errors.ts'
 import { parsePasswd } from '../../../formats/user-database.ts'
 import { findInRoot, ignoreUnresolved, readTextInRoot } from '../../../host/files/rooted-files.ts'
 import { runTool } from '../../../host/run-command.ts'
-import { findFile } from '../build-context.ts'
+import { findFile, removeExcluded } from '../build-context.ts'
 import type { NamedDirectory, PlannedMount } from '../dockerfile/step-files.ts'
 import type { RuntimeCall, RuntimeHooks } from './runtime-hooks.ts'
 
@@ -22,6 +23,7 @@ const COPY_TIMEOUT_MS = 3_600_000
 const KERNEL_MOUNTS = /^\/(?:dev|proc|sys)(?:\/|$)/
 /** Debian 12's crun sets the sticky bit on the directories that it creates for mounts. */
 const CRUN_DIRECTORY_MODE = 0o1755
+const HOST_PROGRAMS = ['/usr', '/bin', '/lib', '/lib64']
 
 interface SpecMount {
   readonly destination: string
@@ -55,6 +57,15 @@ export class StepHooks implements RuntimeHooks {
   /** @throws RUNTIME_FAILED if the source of a mount does not exist */
   async beforeCreate(call: RuntimeCall): Promise<void> {
     const spec = await readSpec(call)
+    const { planned } = this.#options
+    const [exclusion] = spec.mounts.flatMap(
+      (each) => planned.get(each.destination)?.exclusion ?? [],
+    )
+    if (exclusion !== undefined) {
+      this.#mountPoints = []
+      await removeExcluded(call.root + spec.root.path, exclusion)
+      return await skipStep(spec, call)
+    }
     const mounts: SpecMount[] = []
     for (const mount of spec.mounts) {
       // This file is Buildah's own, and its mount point would stop a step from replacing /run.
@@ -110,6 +121,19 @@ export class StepHooks implements RuntimeHooks {
     }
     return { destination, type: 'bind', source, options: ['rbind', 'rprivate', access] }
   }
+}
+
+/** Buildah needs a process, but the image may have no programs, so the host's `true` runs alone. */
+async function skipStep(spec: Spec, { bundle }: RuntimeCall): Promise<void> {
+  const root = { path: join(bundle, 'empty') }
+  await mkdir(root.path)
+  const binds = HOST_PROGRAMS.filter((path) => existsSync(path)).map((path) => {
+    return { destination: path, type: 'bind', source: path, options: ['bind', 'ro'] }
+  })
+  const kernel = spec.mounts.filter(({ destination }) => KERNEL_MOUNTS.test(destination))
+  const process = { ...spec.process, env: ['PATH=/usr/bin:/bin'], selinuxLabel: undefined }
+  const config = { ...spec, root, process, mounts: [...kernel, ...binds] }
+  await writeFile(join(bundle, 'config.json'), JSON.stringify(config))
 }
 
 async function readSpec({ bundle }: RuntimeCall): Promise<Spec> {

@@ -3,9 +3,10 @@ import { posix } from 'node:path'
 import { contentOf, dockerfileError, isHereDocument, unsupported } from './instructions.ts'
 import { parseList, workingDirectoryOf } from './stage-state.ts'
 import type { Step } from './stages.ts'
-import { EMPTY_DIRECTORY, type Destination, type StepFiles } from './step-files.ts'
+import { EMPTY_DIRECTORY, type Destination, type Exclusion, type StepFiles } from './step-files.ts'
 import { expandDocument, expandWord, quoteWord, splitAssignment } from './variables.ts'
 import { withTimeLimit } from '../../../base/time-limit.ts'
+import { IgnoreRules } from '../../../compose/ignore-rules.ts'
 
 export const GIT_URL = /^(?:git@|git:\/\/|ssh:\/\/|https?:\/\/.+\.git(?:#|$))/
 const REMOTE = /^(?:git@|(?:https?|git|ssh):\/\/)/
@@ -63,6 +64,7 @@ export async function rewriteCopy(step: Step, files: StepFiles): Promise<string[
   const subject = `Dockerfile line ${step.instruction.line}`
   const { sources, destination } = withTimeLimit(subject, () => copyPaths(step))
   const flags = withTimeLimit(subject, () => copyFlags(step, sources))
+  const patterns = isFiltered(step, sources) ? withTimeLimit(subject, () => exclusions(step)) : []
   const batches: Batch[] = []
   const add = (command: string, source: string): void => {
     const last = batches.at(-1)
@@ -71,7 +73,9 @@ export async function rewriteCopy(step: Step, files: StepFiles): Promise<string[
     else batches.push({ command, sources: [source] })
   }
   for (const source of sources) {
-    const command = await commandFor(source, step, files)
+    const command =
+      (await filteredCommand({ source, patterns }, step, files)) ??
+      (await commandFor(source, step, files))
     const isLiteral = REMOTE.test(source) || flags.includes('--parents')
     if (command !== undefined) add(command, isLiteral ? source : posix.resolve('/', source))
   }
@@ -85,6 +89,50 @@ export async function rewriteCopy(step: Step, files: StepFiles): Promise<string[
   return batches.map((batch) =>
     formatCopy(batch, flags, { path: destination, line: step.instruction.line }, files),
   )
+}
+
+/** Buildah's own `--exclude` is as recent as these two features, and is needed only with them. */
+function isFiltered({ instruction }: Step, sources: readonly string[]): boolean {
+  const hasParents = instruction.flags.some((flag) => flag.startsWith('--parents'))
+  return !hasParents && !sources.some((source) => GIT_URL.test(source))
+}
+
+/** @throws INVALID_ARGUMENT for a malformed pattern */
+function exclusions({ instruction, scope }: Step): string[] {
+  const patterns = instruction.flags
+    .map(splitAssignment)
+    .flatMap(([name, text = '']) => (name === '--exclude' && expandWord(text, scope)) || [])
+    .map((pattern) => pattern.replace(/^#/, String.raw`\#`))
+  // The padding gives an error the right line number.
+  for (const pattern of patterns)
+    IgnoreRules.parse('\n'.repeat(instruction.line - 1) + pattern, 'Dockerfile')
+  return patterns
+}
+
+/**
+ * Copies from a stage that lacks the excluded files. As in BuildKit, patterns apply inside each
+ * directory that the source names, and never to a file that it names.
+ */
+async function filteredCommand(
+  exclusion: Exclusion,
+  { instruction: { keyword, line }, inputs }: Step,
+  files: StepFiles,
+): Promise<string | undefined> {
+  const { source, patterns } = exclusion
+  if (patterns.length === 0 || REMOTE.test(source)) return undefined
+  const from = inputs[0]?.source
+  if (from !== undefined)
+    return `COPY --from=${files.filter(files.nameOf(from), ['USER 0', 'WORKDIR /'], exclusion)}`
+  if ((await files.context.match(`${source}/*`)).length === 0) return undefined
+  const isPattern = /[*?[]/.test(source)
+  const matches = keyword === 'ADD' && isPattern ? await files.context.match(source) : []
+  if (matches.some(({ isFile }) => isFile)) {
+    const reason = `ADD --exclude needs files or directories, but ${source} matches both`
+    throw unsupported(line, reason, 'use COPY, or separate steps')
+  }
+  const path = quoteWord(isPattern ? '/' : posix.resolve('/', source))
+  const copy = `COPY --from=context ${JSON.stringify([path, path])}`
+  return `COPY --from=${files.filter('scratch', [copy], exclusion)} --chown=0:0`
 }
 
 /** Returns undefined for a pattern that matches nothing, which only Buildah treats as an error. */
@@ -106,10 +154,12 @@ async function commandFor(
 }
 
 /** Leaves out `--link`, which is meant to change only how the step is cached. */
-function copyFlags({ instruction, scope }: Step, sources: readonly string[]): string[] {
+function copyFlags(step: Step, sources: readonly string[]): string[] {
+  const { instruction, scope } = step
   const { flags, line } = instruction
   return flags.map(splitAssignment).flatMap(([name, text]) => {
     if (name === '--link' || name === '--from') return []
+    if (name === '--exclude' && isFiltered(step, sources)) return []
     if (text === undefined) return [name]
     const value = expandWord(text, scope)
     if (value === '') return []

@@ -13,7 +13,7 @@ interface Feature {
 }
 
 const ALWAYS_SUPPORTED = [
-  /^(?:ADD|COPY) --(?:chmod=|chown=|link$|link=)/,
+  /^(?:ADD|COPY) --(?:chmod=|chown=|exclude=|link$|link=)/,
   /^COPY --from=/,
   /^RUN --(?:mount=|network=default$)/,
   /^HEALTHCHECK /,
@@ -24,8 +24,6 @@ const UNKNOWN: Feature = { minorVersion: Infinity, workaround: 'remove the flag'
 const FEATURES: Readonly<Record<string, Feature>> = {
   'RUN --network': { minorVersion: 30, workaround: 'use the --network option of the build' },
   'COPY --parents': { minorVersion: 40, workaround: 'copy each directory separately' },
-  'COPY --exclude': { minorVersion: 38, workaround: 'list the files in .dockerignore' },
-  'ADD --exclude': { minorVersion: 38, workaround: 'list the files in .dockerignore' },
   'ADD --checksum': { minorVersion: 33, workaround: 'verify the file in a RUN step' },
   'ADD --keep-git-dir': { minorVersion: Infinity, workaround: 'clone it in a RUN step' },
   'ADD from Git': { minorVersion: 38, workaround: 'clone it in a RUN step' },

@@ -16,8 +16,11 @@ import { quoteWord, type Variables } from './variables.ts'
 /** A Dockerfile cannot spell a line break in a value, so Buildah gets one as this argument. */
 const NEWLINE = 'SKEIN_NEWLINE'
 
-/** For each instruction after FROM, the index of the user's step that it belongs to. */
-export type Origins = ReadonlyMap<Stage, readonly number[]>
+/**
+ * For each instruction after FROM, the index of the user's step that it belongs to. The stages are
+ * in Buildah's order, and a name stands for one that only serves `--exclude`.
+ */
+export type Origins = ReadonlyMap<Stage | string, readonly number[]>
 
 export interface Rewritten {
   readonly text: string
@@ -61,8 +64,15 @@ class Rewriter {
   }
 
   async rewrite(): Promise<Rewritten> {
-    const origins = new Map<Stage, readonly number[]>()
-    for (const stage of this.#plan.stages) origins.set(stage, await this.#writeStage(stage))
+    const origins = new Map<Stage | string, readonly number[]>()
+    for (const stage of this.#plan.stages) {
+      const start = this.#lines.length
+      const steps = await this.#writeStage(stage)
+      const filters = [...this.#files.filters].filter(([name]) => !origins.has(name))
+      this.#lines.splice(start, 0, ...filters.flatMap(([, lines]) => lines))
+      for (const [name] of filters) origins.set(name, [])
+      origins.set(stage, steps)
+    }
     const text = `${this.#lines.join('\n')}\n`
     return { text, origins, files: this.#files, args: this.#args, hasDownloads: this.#hasDownloads }
   }

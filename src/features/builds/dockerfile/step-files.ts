@@ -31,6 +31,14 @@ export interface PlannedMount {
   readonly isWritable: boolean
   /** Without a directory, `path` is in the stage or image that the placeholder mounts. */
   readonly bind?: { readonly directory?: NamedDirectory; readonly path: string }
+  /** Makes the step delete files, instead of mounting anything and running its command. */
+  readonly exclusion?: Exclusion
+}
+
+/** The `--exclude` flags of a COPY, for one of its sources. */
+export interface Exclusion {
+  readonly source: string
+  readonly patterns: readonly string[]
 }
 
 export interface Destination {
@@ -49,6 +57,8 @@ export class StepFiles {
   readonly mounts = new Map<string, PlannedMount>()
   /** Keyed by the cache keys of their steps. */
   readonly destinations = new Map<string, Destination>()
+  /** The instructions of the stages that only serve `--exclude`, by name. */
+  readonly filters = new Map<string, readonly string[]>()
   readonly #linkTargets: ReadonlyMap<string, string>
   readonly #images: ReadonlyMap<Source, { readonly id: string }>
 
@@ -86,6 +96,14 @@ export class StepFiles {
     while (this.destinations.has(key)) key = cacheKey(key)
     this.destinations.set(key, destination)
     return withCacheKey(quoteWord(this.#linkTargets.get(key) ?? path), key)
+  }
+
+  /** Returns the name of a new stage that runs `lines` and then deletes the excluded files. */
+  filter(base: string, lines: readonly string[], exclusion: Exclusion): string {
+    const name = `filter-${cacheKey([base, exclusion])}`
+    const flag = this.placeholder(['type=tmpfs'], { target: '/', isWritable: true, exclusion })
+    this.filters.set(name, [`FROM ${base} AS ${name}`, ...lines, `RUN ${flag} ["true"]`])
+    return name
   }
 
   /** Returns the flag for a placeholder, whose target changes with `mount` and with `contents`. */
