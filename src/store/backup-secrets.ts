@@ -5,7 +5,6 @@ import { STACK_LABEL, type Labels } from './specs/spec.ts'
 import { SWARM_STATE } from './tables/backups.ts'
 import type { Secret } from './tables/secrets.ts'
 import type { StoreView } from './view.ts'
-import { fittedName } from './specs/object-names.ts'
 
 /** Returns the labels of a service, or those of the swarm for {@link SWARM_STATE}. */
 export function backupLabelsOf(store: StoreView, serviceId: string): Labels | undefined {
@@ -20,8 +19,7 @@ export function backupLabelsOf(store: StoreView, serviceId: string): Labels | un
 export function backupSecretNames(labels: Labels = {}, label = BACKUP_REPOSITORY_LABEL): string[] {
   const { [label]: value, [STACK_LABEL]: stack } = labels
   if (value === undefined) return []
-  const name = unquoted(value)
-  return stack === undefined ? [name] : [fittedName('secrets', `${stack}_${name}`), name]
+  return [...(stack === undefined ? [] : [`${stack}_${unquoted(value)}`]), unquoted(value)]
 }
 
 export function findBackupSecret(
