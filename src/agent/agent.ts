@@ -20,6 +20,7 @@ import type { StopOptions } from '../runtime/standalone-container.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import { CONCURRENT_CHECKS_MAX } from './health/health-monitor.ts'
 import type { OpenPortReader } from './health/listening.ts'
+import { planStart } from './health/start-time.ts'
 import { asReported, isAhead } from './observations.ts'
 import { PartitionContracts, type ContractSupport } from './partition/partition-contracts.ts'
 import type { Balancers } from './quiesce.ts'
@@ -155,6 +156,7 @@ export class Agent {
       slots: this.#slots,
       startSlots: new Semaphore(START_CONCURRENCY_DEFAULT),
       checkSlots: new Semaphore(CONCURRENT_CHECKS_MAX),
+      planStart: ({ task, status }, check) => planStart(store, { ...task, status }, check),
       openPorts,
       checkHostPorts: components.checkHostPorts,
       observe: components.observe,

@@ -92,7 +92,8 @@ export function successorRecord(
   const message = delay.isBackoff
     ? backoffMessage(delay.delayNs / NS_PER_MS)
     : 'restarted by its node'
-  const accepted = observe(context.clock, 'accepted', { message })
+  const details = withoutUndefined({ message, startTimes: status.startTimes })
+  const accepted = observe(context.clock, 'accepted', details)
   const { networking, imageStopSignal, imageDigest } = ended.record
   return {
     task: { ...buildSuccessor({ ...task, status }, accepted, context.features), meta: task.meta },

@@ -149,12 +149,13 @@ export class TaskProgress {
   }
 
   /**
-   * Adds the pair's report, and the versions on which the task was started. After a power cut, only
-   * the store has those.
+   * Adds the pair's report, the start times, and the versions on which the task was started. After
+   * a power cut, only the store has those.
    */
   complete(status: TaskStatus): TaskStatus {
     const volumes = status.volumes ?? this.status.volumes ?? this.task.status.volumes
-    return this.#withPair(volumes === undefined ? status : { ...status, volumes })
+    const startTimes = status.startTimes ?? this.status.startTimes ?? this.task.status.startTimes
+    return this.#withPair({ ...status, ...withoutUndefined({ volumes, startTimes }) })
   }
 
   /** Whether the process may have run, according to this node's record or the reported status. */

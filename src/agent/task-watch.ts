@@ -12,10 +12,12 @@ import { STOP_SIGNAL_DEFAULT } from '../formats/signals.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import { monitorTask, type MonitorComponents } from './health/health-monitor.ts'
+import type { TimedStart } from './health/start-time.ts'
 import { watchTargetPorts } from './health/target-ports.ts'
 import { watchConfigReloads, type ReloadComponents, type ReloadableTask } from './config-reload.ts'
 import type { Runtimes } from '../runtime/classes/runtimes.ts'
 import type { TaskExit } from '../runtime/executor.ts'
+import type { HealthCheck } from '../runtime/health/health-check.ts'
 import { quiesce, type QuiesceComponents } from './quiesce.ts'
 import type { RunObserver } from './run-observer.ts'
 import { stopGraceMs } from '../runtime/shared/stop-process.ts'
@@ -27,7 +29,11 @@ export interface WatchComponents extends MonitorComponents, QuiesceComponents, R
   readonly signal: AbortSignal
   /** Whether unhealthy tasks keep running. */
   readonly keepsUnhealthy?: boolean
+  /** Omit this for standalone containers. */
+  readonly planStart?: (record: TaskRecord, check: HealthCheck) => TimedStart | undefined
 }
+
+const UNTIMED_START: TimedStart = { waiting: {}, succeeded: () => ({}), failed: () => ({}) }
 
 /** A process that an executor has started or adopted. */
 export interface TaskProcess {
@@ -132,6 +138,7 @@ async function monitorHealth(
   const enter = (state: TaskState) => (details: Partial<TaskStatus>) => {
     return task.enter(state, { ...processDetails, ...details })
   }
+  const start = wasReady || wasUnhealthy ? UNTIMED_START : timeStart(components, record)
   const target = {
     id,
     directory: task.directory,
@@ -141,11 +148,14 @@ async function monitorHealth(
     ports,
     readiness,
     wasReady,
+    allowedMs: start.allowedMs,
     lastHealthError: record.status.health === 'unhealthy' ? record.status.err : undefined,
     onCheck: task.observer?.onCheck,
-    onWaiting: enter('starting'),
+    onWaiting: (details: Partial<TaskStatus>) =>
+      enter('starting')({ ...details, ...start.waiting }),
     async onReady(details: Partial<TaskStatus>) {
-      await enter('running')(details)
+      const tookMs = components.clock.monotonicMs() - task.startedMs
+      await enter('running')({ ...details, ...start.succeeded(tookMs) })
       task.onReady()
     },
     onUnhealthy: keepsUnhealthy
@@ -156,9 +166,16 @@ async function monitorHealth(
     ? 'unhealthy container'
     : await monitorTask(components, target, signal)
   if (healthError === undefined) return true
-  const state = wasReady || isRunning(task.record().status) ? 'running' : 'starting'
-  await enter(state)({ health: 'unhealthy', err: healthError })
+  const details = { health: 'unhealthy', err: healthError } as const
+  if (wasReady || isRunning(task.record().status)) await enter('running')(details)
+  else await enter('starting')({ ...details, ...start.failed(healthError) })
   return false
+}
+
+function timeStart({ planStart }: WatchComponents, record: TaskRecord): TimedStart {
+  const { readiness } = record
+  const start = readiness?.type === 'check' ? planStart?.(record, readiness.check) : undefined
+  return start ?? UNTIMED_START
 }
 
 /** Returns the task's address if it runs in a sandbox, whose sockets the host cannot list. */

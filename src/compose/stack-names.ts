@@ -13,9 +13,6 @@ import { fittedName, type NamedKind } from '../store/specs/object-names.ts'
  */
 export const IMAGE_LABEL = 'com.docker.stack.image'
 
-/** Marks a service that was deployed with Compose rules. */
-export const PROJECT_LABEL = 'com.docker.compose.project'
-
 /** The network for services that do not list any. */
 export const DEFAULT_NETWORK = 'default'
 

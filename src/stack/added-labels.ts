@@ -1,9 +1,8 @@
 /** Tells the `skein.*` labels that an operator has added to a service from those of its file. */
 import { nameList } from '../base/wording.ts'
-import { PROJECT_LABEL } from '../compose/stack-names.ts'
 import { PUBLISH_LABEL } from '../store/specs/published-addresses.ts'
 import { VOLUMES_LABEL } from '../store/specs/service-labels.ts'
-import type { Labels, ServiceSpec } from '../store/specs/spec.ts'
+import { PROJECT_LABEL, type Labels, type ServiceSpec } from '../store/specs/spec.ts'
 
 const PROTECTS_DATA = /^skein\.(?:backup|standby|volumes)(?:\.|$)/
 

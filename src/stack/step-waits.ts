@@ -38,7 +38,7 @@ export interface Gate {
   readonly isDeployed: (service: ServiceJson) => boolean
 }
 
-type Poll = Pick<Observation, 'state'> & { readonly progress: ServiceProgress }
+type Poll = Pick<Observation, 'state' | 'isExtended'> & { readonly progress: ServiceProgress }
 
 export class StepWaits {
   readonly #context: WaitContext
@@ -61,8 +61,8 @@ export class StepWaits {
     timeoutMs = this.#settings.TimeoutMs,
   ): AsyncGenerator<Poll> {
     const rules = { ids: [id], condition, timeoutMs, isUnattended: this.#settings.Unattended }
-    for await (const { state, services } of watchServices(this.#context, rules, this.#signal))
-      yield { state, progress: at(services, 0) }
+    for await (const seen of watchServices(this.#context, rules, this.#signal))
+      yield { state: seen.state, isExtended: seen.isExtended, progress: at(seen.services, 0) }
   }
 
   async forStart({ id, dependent }: Gate): Promise<void> {
@@ -245,17 +245,22 @@ function runningTaskIds({ slots }: ServiceProgress): string[] {
 }
 
 /** Describes a wait for one service, which is `usual` unless its canaries need an operator. */
-function waitOf({ state, progress }: Poll, usual: DeploymentWait['For']): DeploymentWait {
+function waitOf(
+  { state, isExtended, progress }: Poll,
+  usual: DeploymentWait['For'],
+): DeploymentWait {
   const operator = needsPromotion(progress.service) ? 'promotion' : 'canaries'
-  return { For: state === 'unpromoted' ? operator : usual, Service: progress.service.Spec.Name }
+  const For = state === 'unpromoted' ? operator : usual
+  return { For, Service: progress.service.Spec.Name, ...(isExtended && { Yields: true }) }
 }
 
 /** Describes the wait for all the services of a stack. */
-export function convergenceWait({ state, services }: Observation): DeploymentWait {
+export function convergenceWait({ state, isExtended, services }: Observation): DeploymentWait {
   const canaries = services.filter(({ service }) => service.SkeinCanary !== undefined)
   const progress = canaries.find(({ service }) => needsPromotion(service)) ?? canaries[0]
-  if (state !== 'unpromoted' || progress === undefined) return { For: 'services' }
-  return waitOf({ state, progress }, 'services')
+  if (state !== 'unpromoted' || progress === undefined)
+    return { For: 'services', ...(isExtended && { Yields: true }) }
+  return waitOf({ state, isExtended, progress }, 'services')
 }
 
 function interruption(progress: ServiceProgress | undefined): DeploymentResult {

@@ -12,7 +12,7 @@ import { silentLogger } from '../../base/log.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
 import { successorTaskId } from '../../store/specs/restart-policy.ts'
-import type { HealthcheckSpec, RestartPolicy } from '../../store/specs/spec.ts'
+import { PROJECT_LABEL, type HealthcheckSpec, type RestartPolicy } from '../../store/specs/spec.ts'
 import type { Agent } from '../agent.ts'
 import type { CheckResult, Executor } from '../../runtime/executor.ts'
 import { AgentSuite, NEVER } from '../testing/agent-fixture.ts'
@@ -406,6 +406,23 @@ for (const executor of executors.length === 0 ? [undefined] : executors) {
     },
   )
 }
+
+suite.test('a node that is cut off doubles the time for a Compose task’s start', async (t) => {
+  const fixture = await createFixture(t, at(executors, 0))
+  const { cluster } = fixture
+  const { meta, ...service } = at(cluster.store.list('services'), 0)
+  const object = { ...service, spec: { ...service.spec, Labels: { [PROJECT_LABEL]: 's' } } }
+  await cluster.propose([{ type: 'update', table: 'services', object, version: meta.version }])
+  const options = { check: fileCheck(), restart: { Delay: 0 } }
+  const first = await fixture.run(`sleep 1; touch /tmp/well; ${SLEEP}`, options)
+  cluster.partitioned = true
+  const isHealthy = ({ status }: { status: TaskStatus }): boolean => status.health === 'healthy'
+  await until('a task to be healthy', () => fixture.agent.tasks().some(isHealthy))
+  cluster.partitioned = false
+  await cluster.until(() => cluster.store.list('tasks').some(isHealthy), 'the report')
+  t.regex(cluster.task(first).status.err ?? '', /a restart gets twice as long, up to 30m$/)
+  t.true((cluster.store.list('tasks').find(isHealthy)?.status.startTimes?.neededMs ?? 0) > 0)
+})
 
 suite.containerTest('a UDP port is awaited in the container’s own network namespace', async (t) => {
   const fixture = await createFixture(t, at(executors, 0))

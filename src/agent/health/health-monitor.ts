@@ -67,6 +67,8 @@ interface MonitoredTask {
   readonly startedMs: number
   /** Whether the task was ready before this daemon started monitoring it. */
   readonly wasReady: boolean
+  /** The time that the task has to become healthy. If omitted, its check alone decides. */
+  readonly allowedMs?: number | undefined
   /**
    * The health error, if the task was already unhealthy when this daemon started monitoring it.
    * Used only with `onUnhealthy`.
@@ -122,11 +124,11 @@ async function runHealthChecks(
   signal: AbortSignal,
 ): Promise<string | undefined> {
   const { clock } = components
-  const { wasReady, lastHealthError, onUnhealthy, startedMs } = task
+  const { wasReady, lastHealthError, onUnhealthy, startedMs, allowedMs } = task
   const isUnhealthy = lastHealthError !== undefined && onUnhealthy !== undefined
   const known = wasReady ? 'healthy' : 'starting'
   await using recorder = await HealthRecorder.open(components.log, task)
-  const initial = { startedMs, failures: recorder.failingStreak }
+  const initial = { startedMs, failures: recorder.failingStreak, allowedMs }
   const state = new HealthState(check, { ...initial, known: isUnhealthy ? 'unhealthy' : known })
   if (isUnhealthy) await onUnhealthy(lastHealthError)
   else await (wasReady ? task.onReady({ health: known }) : task.onWaiting({ health: known }))
@@ -142,7 +144,7 @@ async function runHealthChecks(
     last = run.result
     isExcused = last.exitCode !== 0 && (await isDueToPause(components, task, pauses, isExcused))
     if (isExcused) continue
-    const status = state.onResult(last.exitCode === 0, run.begunMs)
+    const status = state.onResult(last.exitCode === 0, run.begunMs, clock.monotonicMs())
     await recorder.add(toLogEntry(clock, run), state.failures)
     if (status === before) continue
     if (status !== 'unhealthy') await task.onReady({ health: status })

@@ -1,13 +1,18 @@
 import { createSocket } from 'node:dgram'
 import { createServer, type AddressInfo } from 'node:net'
 import test from 'ava'
+import { defined } from '../../base/assert.ts'
 import type { ReadyImage } from '../../image/interfaces.ts'
 import type { AllocatedPort } from '../../store/tables/services.ts'
-import type { ContainerSpec } from '../../store/specs/spec.ts'
+import { PROJECT_LABEL, type ContainerSpec, type RestartPolicy } from '../../store/specs/spec.ts'
 import { buildTestImage } from '../../runtime/testing/rootfs.ts'
 import { HEALTH_DEFAULTS, effectiveCheck } from '../../runtime/health/health-check.ts'
 import type { HealthCheck } from '../../runtime/health/health-check.ts'
 import { HealthState } from './health-state.ts'
+import { planStart } from './start-time.ts'
+import { TestCluster } from '../testing/test-cluster.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { serviceDraft, serviceSpec, taskDraft } from '../../store/testing/fixtures.ts'
 import { isConditionMet, findMissingPorts, parseOpenPorts } from './listening.ts'
 import { readinessCondition, formatListenCondition } from '../../runtime/health/readiness.ts'
 import type { Readiness } from '../../runtime/health/readiness.ts'
@@ -111,6 +116,59 @@ test('the start interval applies until the task is healthy or the start period e
     30_000,
     'as in Docker, it needs a start period',
   )
+})
+
+test('a start with an allowed time is checked early, which uses up no retries', (t) => {
+  const check = { ...CHECK, intervalMs: 86_400_000 }
+  const failsAtMs = (allowedMs: number): number => {
+    const state = new HealthState(check, { startedMs: 0, known: 'starting', allowedMs })
+    let nowMs = 0
+    while (state.status === 'starting') state.onResult(false, (nowMs += state.delayMs(nowMs)))
+    return nowMs
+  }
+  t.deepEqual([failsAtMs(1), failsAtMs(1_000_000)], [900_000, 1_000_000])
+  const state = new HealthState(check, { startedMs: 0, known: 'starting', allowedMs: 1e9 })
+  t.is(state.delayMs(0), check.startIntervalMs)
+  state.onResult(true, 5_000)
+  t.is(state.delayMs(5_000), check.intervalMs)
+  t.is([1, 2, 3].map((n) => state.onResult(false, 5_000 + n)).at(-1), 'unhealthy')
+})
+
+test('the time for a start follows earlier tasks, the restart policy and the limit', async (t) => {
+  const cluster = new TestCluster()
+  await cluster.bootstrap('node', '10.0.0.0/24')
+  const Labels = { [PROJECT_LABEL]: 's' }
+  const spec = {
+    ...serviceSpec('app'),
+    Labels,
+    UpdateConfig: { FailureAction: 'rollback' as const },
+  }
+  const updateStatus = { state: 'updating', startedAt: '', message: '' } as const
+  await cluster.propose([{ type: 'create', table: 'services', object: serviceDraft('app', spec) }])
+  const seconds = (serviceId: string, specVersion: number, RestartPolicy: RestartPolicy = {}) => {
+    const task = taskDraft('t', {
+      serviceId,
+      specVersion,
+      spec: { ...spec.TaskTemplate, RestartPolicy },
+    })
+    const plan = planStart(cluster.store, task as Task, CHECK)
+    return plan?.allowedMs && plan.allowedMs / 1000
+  }
+  const record = (neededMs: number, exceededMs: number) => {
+    const status = { ...taskDraft('t').status, startTimes: { neededMs, exceededMs } }
+    return cluster.assign('node', spec.TaskTemplate, { serviceId: 'app', specVersion: 1, status })
+  }
+  t.deepEqual([seconds('service', 1), seconds('app', 1)], [undefined, 90])
+  t.is(seconds('app', 1, { Condition: 'none' }), 1800)
+  t.is(seconds('app', 1, { MaxAttempts: 3 }), 1800)
+  const { meta, ...service } = defined(cluster.store.get('services', 'app'), 'the service')
+  const object = { ...service, updateStatus }
+  await cluster.propose([{ type: 'update', table: 'services', object, version: meta.version }])
+  t.is(seconds('app', 1, { Condition: 'none' }), 90, 'a rollback is not delayed')
+  await record(0, 90_000)
+  t.deepEqual([seconds('app', 1), seconds('app', 2)], [180, 90])
+  await record(100_000, 1_000_000)
+  t.deepEqual([seconds('app', 1), seconds('app', 2)], [1800, 200])
 })
 
 function port(targetPort: number, protocol: AllocatedPort['protocol'] = 'tcp'): AllocatedPort {

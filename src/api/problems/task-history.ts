@@ -4,6 +4,7 @@
  */
 import { delayMsIn } from '../../store/specs/restart-backoff.ts'
 import { restartDelayNs } from '../../store/specs/restart-policy.ts'
+import { getsMoreTime, isStartMessage } from '../../store/specs/start-time.ts'
 import type { ServiceFacts, TaskFacts } from './facts.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
 import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
@@ -180,9 +181,18 @@ export function crashLoop(
   return uptimeMs < stableMs ? crashes : []
 }
 
-/** A rejected or orphaned task has failed too, but not because of its program. */
+/**
+ * A rejected or orphaned task has failed too, but not because of its program. One that started too
+ * slowly may only need the time that its successor gets.
+ */
 function hasCrashed(task: TaskFacts): boolean {
-  return task.Status.State === 'failed' || hasExitedEarly(task)
+  return (task.Status.State === 'failed' && !getsMoreTime(task.Status.Err)) || hasExitedEarly(task)
+}
+
+/** Whether the task is within the time allowed for its start, and does not follow a crash. */
+export function hasTimeToStart(task: TaskFacts, tasks: readonly TaskFacts[]): boolean {
+  if (task.Status.State !== 'starting' || !isStartMessage(task.Status.Message)) return false
+  return !hasCrashed(previousTask(task, tasks) ?? task)
 }
 
 /**

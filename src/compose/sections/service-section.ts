@@ -1,7 +1,7 @@
 /** Writes a service's spec as a section of a stack file. This reverses `../specs/`. */
 import { isEmpty } from '../../base/json.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { IMAGE_LABEL, PROJECT_LABEL } from '../stack-names.ts'
+import { IMAGE_LABEL } from '../stack-names.ts'
 import { formatGoDuration } from '../../formats/quantity.ts'
 import {
   PUBLISH_LABEL,
@@ -11,7 +11,7 @@ import {
 import { REQUIRED_LABEL } from '../../store/specs/compose-mounts.ts'
 import type { Publication } from '../../store/specs/published-addresses.ts'
 import { AUTOSCALE_LABEL } from '../../store/specs/autoscale-policy.ts'
-import { STACK_LABEL } from '../../store/specs/spec.ts'
+import { PROJECT_LABEL, STACK_LABEL } from '../../store/specs/spec.ts'
 import type {
   ContainerSpec,
   HealthcheckSpec,

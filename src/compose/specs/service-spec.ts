@@ -10,6 +10,7 @@ import { hasSchedule } from '../../store/specs/job-schedule.ts'
 import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
 import { parseHostAddress, withPublications } from '../../store/specs/published-addresses.ts'
 import type { Publication } from '../../store/specs/published-addresses.ts'
+import { PROJECT_LABEL } from '../../store/specs/spec.ts'
 import type { ServiceSpec, TaskSpec, UpdateConfig, Labels } from '../../store/specs/spec.ts'
 import { buildContainerSpec } from './container-spec.ts'
 import { withComposeSettings } from '../dialect/spec-settings.ts'
@@ -18,13 +19,7 @@ import { withGpuDevices } from '../gpu-requests.ts'
 import { networkNames } from './object-specs.ts'
 import { PathError, type Path } from '../errors.ts'
 import type { Service } from '../schema.ts'
-import {
-  DEFAULT_NETWORK,
-  IMAGE_LABEL,
-  PROJECT_LABEL,
-  objectName,
-  stackLabels,
-} from '../stack-names.ts'
+import { DEFAULT_NETWORK, IMAGE_LABEL, objectName, stackLabels } from '../stack-names.ts'
 import { dependenciesOf } from '../start-order.ts'
 import { checkTemplates } from './service-templates.ts'
 import { withoutEmpty } from './without-empty.ts'

@@ -168,7 +168,7 @@ export class Run {
   }
 
   async #onWait(wait: DeploymentWait): Promise<void> {
-    const Yields = SUPERSEDED_WAITS.has(wait.For)
+    const Yields = wait.Yields === true || SUPERSEDED_WAITS.has(wait.For)
     if (Yields && this.hasSuccessor) this.supersede()
     this.update({ Wait: { ...wait, ...(Yields && { Yields }) } })
     await this.save()

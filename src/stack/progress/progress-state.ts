@@ -2,7 +2,7 @@
 import { filterQuery, type SwarmApi } from '../../client/swarm-api.ts'
 import { assert } from '../../base/assert.ts'
 import { CommandError } from '../../base/command-error.ts'
-import { hasFailed, isJob, taskReason } from '../../api/problems/task-history.ts'
+import { hasFailed, hasTimeToStart, isJob, taskReason } from '../../api/problems/task-history.ts'
 import type { ScheduleJson } from '../../api/services/schedule-json.ts'
 import { SCHEDULE_OFF } from '../../store/specs/job-schedule.ts'
 import type { NodeJson } from '../../api/nodes/node-json.ts'
@@ -175,7 +175,10 @@ export function monitorMs({ service, state, tasks }: ServiceProgress): number {
 export function progressLine(progress: ServiceProgress, nowMs: number): string {
   const { service, slots, tasks, done, desired, isConverged } = progress
   const reasons = isConverged ? [] : slots.map((task) => taskReason(task, tasks, nowMs))
-  const reason = reasons.find((text) => text !== '') ?? canaryText(service)
+  const reason =
+    reasons.find((text) => text !== '') ??
+    slots.find((task) => hasTimeToStart(task, tasks))?.Status.Message ??
+    canaryText(service)
   if (service.SkeinSchedule !== undefined && desired === 0) return `${service.Spec.Name}: scheduled`
   const counts = `${service.Spec.Name}: ${done} out of ${desired} tasks`
   return reason === undefined ? counts : `${counts}: ${reason}`

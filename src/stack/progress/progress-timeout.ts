@@ -1,22 +1,32 @@
 /** Decides when to stop waiting for services that make no progress. */
-import { slotKey } from '../../api/problems/task-history.ts'
+import { hasTimeToStart, slotKey } from '../../api/problems/task-history.ts'
 import type { ServiceJson } from '../../api/services/service-json.ts'
 import type { TaskJson } from '../../api/services/task-json.ts'
+import { START_TIME_MAX_MS } from '../../store/specs/start-time.ts'
 import { isInTimedWait } from './canary-progress.ts'
 
 /** Default time to wait for another task to start running. */
 export const TIMEOUT_DEFAULT_MS = 300_000
+
+/** How much longer to wait for a slow start. The shorter attempts add up to about one more. */
+const SLOW_START_WAIT_MS = 2 * START_TIME_MAX_MS
 
 /** Tracks the time since any task last started or made progress. */
 export class ProgressTimeout {
   readonly limitMs: number
   #lastCheckMs: number
   #idleMs = 0
+  #slowStartMs = 0
   #maxDoneCount = 0
 
   constructor(nowMs: number, limitMs: number) {
     this.#lastCheckMs = nowMs
     this.limitMs = limitMs
+  }
+
+  /** Whether the limit would have been reached, were it not for a slow start. */
+  get isExtended(): boolean {
+    return this.#slowStartMs > 0 && this.#idleMs + this.#slowStartMs >= this.limitMs
   }
 
   /**
@@ -36,12 +46,21 @@ export class ProgressTimeout {
     if (snapshot.done > this.#maxDoneCount) {
       this.#maxDoneCount = snapshot.done
       this.#idleMs = 0
+      this.#slowStartMs = 0
+    } else if (this.#awaitsSlowStart(snapshot.tasks)) {
+      this.#slowStartMs += elapsedMs
     } else if (!isAnyInProgress(snapshot.tasks) && !snapshot.services.some(isInTimedWait)) {
       this.#idleMs += elapsedMs
     }
     // Allow for the delay between the batches of a rolling update.
     const delaysNs = snapshot.services.map(({ Spec }) => Spec.UpdateConfig?.Delay ?? 0)
     return this.limitMs > 0 && this.#idleMs >= this.limitMs + Math.max(0, ...delaysNs) / 1e6
+  }
+
+  /** A user who shortens the timeout wants an early answer, even if a task has time left. */
+  #awaitsSlowStart(tasks: readonly TaskJson[]): boolean {
+    if (this.limitMs < TIMEOUT_DEFAULT_MS || this.#slowStartMs >= SLOW_START_WAIT_MS) return false
+    return tasks.some((task) => hasTimeToStart(task, tasks))
   }
 }
 

@@ -32,6 +32,8 @@ export interface Observation extends ProgressSnapshot {
   readonly state: 'waiting' | 'verifying' | 'ready' | 'unpromoted' | 'failed' | 'timed-out'
   /** While verifying, how much longer the tasks must stay up. */
   readonly remainingMs: number
+  /** Whether the wait has outlasted its timeout because a task is slow to start. */
+  readonly isExtended: boolean
 }
 
 export type WatchContext = Pick<DeployContext, 'client' | 'now' | 'pause'>
@@ -83,12 +85,12 @@ class Judge {
     snapshot: ProgressSnapshot,
     areMet: boolean,
     nowMs: number,
-  ): Pick<Observation, 'state' | 'remainingMs'> {
+  ): Pick<Observation, 'state' | 'remainingMs' | 'isExtended'> {
     if (!areMet) this.#stable = undefined
     const remainingMs = areMet ? this.#remainingMs(snapshot.services, nowMs) : Infinity
     const state = this.#state(snapshot, remainingMs, nowMs)
     if (state === 'unpromoted') this.#timeout = new ProgressTimeout(nowMs, this.#rules.timeoutMs)
-    return { state, remainingMs }
+    return { state, remainingMs, isExtended: this.#timeout.isExtended }
   }
 
   #state(snapshot: ProgressSnapshot, remainingMs: number, nowMs: number): Observation['state'] {

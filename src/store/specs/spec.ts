@@ -20,6 +20,9 @@ export type Labels = Readonly<Record<string, string>>
 /** Names the stack that an object belongs to. */
 export const STACK_LABEL = 'com.docker.stack.namespace'
 
+/** Marks a service that was deployed with Compose rules. */
+export const PROJECT_LABEL = 'com.docker.compose.project'
+
 export interface NodeSpec {
   readonly Name?: string
   readonly Labels?: Labels

@@ -71,6 +71,8 @@ export interface TaskStatus {
    * makes the task RUNNING, and `unhealthy` until the task has ended.
    */
   readonly health?: 'starting' | 'healthy' | 'unhealthy'
+  /** Only in Compose projects. Older releases ignore it. Read it with `startTimesOf`. */
+  readonly startTimes?: StartTimes
   /**
    * The node ports on which the task listens. If absent, it listens on `Task.address` at the target
    * ports. The process executor has no address per task and reports a loopback port for each.
@@ -91,6 +93,14 @@ export interface TaskStatus {
   readonly missingVolumes?: readonly string[]
   /** Read it with `pairReportOf`. Requires the `standbys` feature. */
   readonly pair?: PairReport
+}
+
+/** What a task and its predecessors have learnt about the time that it takes to become healthy. */
+interface StartTimes {
+  /** How long the last successful start took, or 0 if none is known. */
+  readonly neededMs: number
+  /** The time that a start has run out of since then, or 0. */
+  readonly exceededMs: number
 }
 
 /** A node's view of the pair of a task's slot. */
@@ -260,6 +270,12 @@ export const taskStatus = fields({
 // Formats 1 to 3 accept any value in these fields, so they are checked when they are read.
 const startedShape = listOf(fields({ name: text, version: volumeVersion }))
 const missingShape = listOf(text)
+const startTimesShape = fields({ neededMs: natural, exceededMs: natural })
+
+export function startTimesOf({ startTimes: times }: TaskStatus): StartTimes {
+  const isValid = times !== undefined && startTimesShape(times) === undefined
+  return isValid ? times : { neededMs: 0, exceededMs: 0 }
+}
 
 export function startedVolumesOf({ status: { volumes } }: Task): TaskStatus['volumes'] {
   return volumes === undefined || startedShape(volumes) !== undefined ? undefined : volumes
