@@ -236,8 +236,7 @@ class DockerApiServer implements ApiServer {
       return { ...local, nodeId: remote.nodeOfExec(id) }
     }
     if (name === undefined || !path.startsWith('/containers/')) return local
-    if (maybeFind(containers, name) !== undefined) return local
-    const found = findRemote(remote, name, path)
+    const found = findTaskContainer({ remote, containers }, name, path)
     if (found === undefined) return local
     const isLocal = found.nodeId === this.#components.context()?.nodeId
     return {
@@ -295,6 +294,19 @@ function assertNotRestricted({ headers }: IncomingMessage, match: Match | undefi
 function authorize(caller: Caller, match: Match | undefined, query: URLSearchParams): void {
   assertAccess(caller, match?.access ?? 'read')
   if (caller.access === 'read') match?.assertReaderQuery?.(query)
+}
+
+/** Returns undefined if a local container wins. As in Docker, names beat ID prefixes. */
+function findTaskContainer(
+  { remote, containers }: { remote: RemoteContainers; containers: ApiComponents['containers'] },
+  reference: string,
+  path: string,
+): ReturnType<RemoteContainers['find']> {
+  const name = reference.replace(/^\//, '')
+  const own = maybeFind(containers, reference)
+  if (own?.id === name || own?.name === name) return undefined
+  const found = findRemote(remote, reference, path)
+  return own !== undefined && found?.id.startsWith(name) ? undefined : found
 }
 
 /**

@@ -255,3 +255,16 @@ test('a plan shows the part of a long value that changes', async (t) => {
   write('compose.yaml', JSON.stringify({ name: 's', ...project('new') }))
   t.regex(await run('deploy --dry-run', 10), /~ Args: …x+","old"\] -> …x+","new"\]/)
 })
+
+test('logs are found by container name, which a job gets without running again', async (t) => {
+  const job = { ...WEB, network_mode: 'host', deploy: { mode: 'replicated-job' } }
+  const { store, write, run } = await setUp(t, { services: { job } })
+  await run('deploy -d')
+  const { jobStatus } = at(store.list('services'), 0)
+  t.regex(await run('logs my.job', 1), /no such service, task or container/)
+  const services = { job: { ...job, container_name: 'my.job' } }
+  write('compose.yaml', JSON.stringify({ name: 's', services }))
+  t.regex(await run('deploy -d'), /Job s_job is unchanged/)
+  t.deepEqual(at(store.list('services'), 0).jobStatus, jobStatus)
+  t.regex(await run('logs my.job', 1), /fixture has no logs\.read/, 'it reaches the log reader')
+})

@@ -8,7 +8,7 @@ import { request as httpRequest, type IncomingMessage } from 'node:http'
 import { PassThrough, Readable, type Duplex } from 'node:stream'
 import { buffer, text } from 'node:stream/consumers'
 import test from 'ava'
-import type { ContainerOperations } from './interfaces.ts'
+import type { ContainerOperations, NodeContainer } from './interfaces.ts'
 import { ContainerApiServer } from '../api/server.ts'
 import { FRAME_STREAMS, frame } from '../http/stream-frames.ts'
 import { open, send } from '../api/testing/client.ts'
@@ -25,6 +25,7 @@ import { HostOperations } from './testing/host-operations.ts'
 import { AllContainers, taskContainers } from './all-containers.ts'
 import { CONTAINERS_METHOD, ContainerRelay, RelayListener } from './container-relay.ts'
 import type { ContainerServer } from './container-relay.ts'
+import { CONTAINER_NAME_LABEL } from '../store/specs/spec.ts'
 import { unchecked } from '../base/testing/mesh-methods.ts'
 
 const FILE = { name: 'f', sizeBytes: 0, mode: 0o100644, modifiedMs: 0, linkTarget: '' }
@@ -55,7 +56,8 @@ async function startRelayFixture(overrides: Partial<ContainerOperations> = {}) {
     mesh: () => ({ openStream }),
     isManager: () => state.isManager,
   })
-  const containers = new AllContainers([])
+  const standalone: NodeContainer[] = []
+  const containers = new AllContainers([() => standalone])
   const manager = await startFixture({
     remoteContainers: relay,
     operations: host.operations,
@@ -109,6 +111,7 @@ async function startRelayFixture(overrides: Partial<ContainerOperations> = {}) {
     worker,
     client,
     socketPath,
+    standalone,
     store: swarm.store,
     /** Stops the worker's components in the same order as the daemon does. */
     async stopWorker(): Promise<void> {
@@ -345,6 +348,27 @@ test.serial('inspecting a service with several containers as a container gives 4
   t.regex(inspected.text, /use one of web\.\d, web\.\d/)
   const killed = await send(fixture.socketPath, { method: 'POST', path: '/containers/web/kill' })
   t.is(killed.status, 400)
+})
+
+test.serial('a container name finds its task, unless a local container has it', async (t) => {
+  await using fixture = await startRelayFixture()
+  const { client, store, standalone } = fixture
+  const { id, spec, meta } = at(store.list('services'), 0)
+  const Labels = { [CONTAINER_NAME_LABEL]: 'db' }
+  const body = { ...spec, Labels, Mode: { Replicated: { Replicas: 1 } } }
+  await client.call('POST', `/services/${id}/update`, {
+    query: { version: `${meta.version}` },
+    body,
+  })
+  await until(() => store.list('tasks').length === 1)
+  const task = at(store.list('tasks'), 0)
+  const inspect = () => send(fixture.socketPath, { path: '/containers/db/json' })
+  standalone.push({ id: 'db01', name: 'other', task })
+  t.regex((await inspect()).text, new RegExp(`"Id":"${task.id}"`), 'it beats an ID prefix')
+  await client.call('POST', '/services/create', { body: { ...body, Name: 'rival' } })
+  t.regex((await inspect()).text, /several services have the container name db: .*rival.* web/)
+  standalone.push({ id: 'a1', name: 'db', task })
+  t.regex((await inspect()).text, /"Id":"a1"/)
 })
 
 test.serial('a node that lacks a route is reported as too old', async (t) => {

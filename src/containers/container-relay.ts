@@ -9,7 +9,7 @@ import * as z from 'zod'
 import { BoundedMap } from '../base/bounded-map.ts'
 import type { RemoteContainers, RemoteRequest } from './remote-containers.ts'
 import type { Caller } from '../http/callers.ts'
-import { hasFullName, servicesNamed } from '../store/task-names.ts'
+import { hasFullName, serviceOfContainer, servicesNamed } from '../store/task-names.ts'
 import type { SwarmContext } from '../cluster/interfaces.ts'
 import type { Reply } from '../http/reply.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
@@ -163,8 +163,9 @@ export class ContainerRelay implements RemoteContainers {
 
 /**
  * Resolves a container reference to a task. Accepts a task ID or ID prefix, a task name with or
- * without the ID (`web.1`), or the name of a service that has one task.
+ * without the ID (`web.1`), or the name or `container_name` of a service that has one task.
  * @throws INVALID_ARGUMENT if the service has several running tasks
+ * @throws FAILED_PRECONDITION if several services have the `container_name`
  */
 function resolveTask(store: StoreView, reference: string, shown?: TaskFilter): Task | undefined {
   const name = reference.replace(/^\//, '')
@@ -173,7 +174,9 @@ function resolveTask(store: StoreView, reference: string, shown?: TaskFilter): T
   const splits = [0, 1, 2].map((count) => Math.max(1, parts.length - count))
   const named = (end: number) => servicesNamed(store, parts.slice(0, end).join('.'))[0]
   const end = splits.find(named) ?? 1
-  const [service, slotOrNode, id = ''] = [named(end), parts[end], parts[end + 1]]
+  const owner = named(parts.length) === undefined ? serviceOfContainer(store, name) : undefined
+  const [slotOrNode, id = ''] = owner === undefined ? parts.slice(end) : []
+  const service = owner ?? named(end)
   if (service === undefined) {
     const prefixed = name === '' ? [] : store.findByIdPrefix('tasks', name)
     return prefixed.length === 1 ? prefixed[0] : undefined

@@ -3,7 +3,9 @@
  * docker CLI waits for exactly those. Docker clients therefore get Docker's numbers. The store,
  * templates, container names and the skein CLI of every release use Skein's.
  */
-import type { Labels } from './specs/spec.ts'
+import { preconditionError } from '../base/errors.ts'
+import { nameList } from '../base/wording.ts'
+import { CONTAINER_NAME_LABEL, type Labels } from './specs/spec.ts'
 import type { Task } from './tables/tasks.ts'
 import type { Service } from './tables/services.ts'
 import type { StoreView } from './view.ts'
@@ -50,4 +52,14 @@ export function taskLabels(task: Task, imageLabels: Labels = {}): Record<string,
 export function servicesNamed(store: StoreView, name: string): readonly Service[] {
   const exact = store.find('services', 'name', name)
   return exact.length > 0 ? exact : store.find('services', 'name', fittedName('services', name))
+}
+
+/** Finds the service with this `container_name`. @throws FAILED_PRECONDITION if several have it */
+export function serviceOfContainer(store: StoreView, name: string): Service | undefined {
+  const found = store
+    .list('services')
+    .filter(({ spec }) => spec.Labels?.[CONTAINER_NAME_LABEL] === name)
+  if (found.length <= 1) return found[0]
+  const names = nameList(found.map(({ spec }) => spec.Name).toSorted())
+  throw preconditionError(`several services have the container name ${name}: use one of ${names}`)
 }

@@ -14,7 +14,13 @@ import type { StoreView } from '../../store/view.ts'
 import { requireManager } from '../access/manager.ts'
 import { json } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'
-import { slotName, hasFullName, taskName, servicesNamed } from '../../store/task-names.ts'
+import {
+  slotName,
+  hasFullName,
+  taskName,
+  serviceOfContainer,
+  servicesNamed,
+} from '../../store/task-names.ts'
 import type { ApiComponents } from '../components.ts'
 import { explanationJson, type ExplanationJson } from './explain-json.ts'
 import type { ReplyTo } from '../../http/router.ts'
@@ -66,7 +72,8 @@ export async function explainRequest(
  */
 function findSubject(store: StoreView, name: string, shown: TaskFilter): Subject {
   if (name === '') throw invalidArgument('a service or task name is required')
-  const service = store.get('services', name) ?? servicesNamed(store, name)[0]
+  const service =
+    store.get('services', name) ?? servicesNamed(store, name)[0] ?? serviceOfContainer(store, name)
   if (service !== undefined) return { service }
   const task = store.get('tasks', name) ?? findNamedTask(store, name, shown)
   if (task !== undefined) return taskSubject(store, shown(task) ?? task)

@@ -61,7 +61,7 @@ import { assertValidWasmService } from './wasm-services.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { SCHEDULE_LABEL, SCHEDULE_OFF, cronExpression } from '../../store/specs/job-schedule.ts'
 import { knownCounts } from '../nodes/lost-contact.ts'
-import { isUnchangedJob, isUnchangedService } from './unchanged-services.ts'
+import { hasSameContainerName, isUnchangedJob, isUnchangedService } from './unchanged-services.ts'
 import { standbyWarnings } from '../../control/volumes/standby-rules.ts'
 import { currentTaskFilter } from '../standbys/standby-view.ts'
 import { canaryWarnings } from '../../control/commands/canary-commands.ts'
@@ -175,19 +175,15 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const stored = toStoredForm(completed, service.spec)
   const submitted = withRunOptions(stored, features(store))
   const rollback = request.query.get('rollback') === 'previous'
-  const requested = rollback
-    ? submitted
-    : withUpdateCredentials(service, withImageLookup(components, submitted, service), request)
-  if (!rollback) await assertValidCron(requested, service.spec)
   const pinned = rollback
-    ? { spec: requested, warnings: [] }
-    : await pinChangedImage(components, request, { service, requested })
-  if (!rollback) assertValidWasmService(pinned.spec)
+    ? { spec: submitted, warnings: [] }
+    : await checkAndPin(components, request, { service, submitted })
   const adopted = await withAdoptedNetworks(components, request, pinned.spec)
   // Skein extensions for deployments.
   const maySkip = (name: string): boolean =>
     flag(request, name) && !rollback && version === versionOfSpec(service)
-  if (maySkip('skipUnchangedJob') && isUnchangedJob(store, service, adopted)) {
+  const keepsRun = maySkip('skipUnchangedJob') && isUnchangedJob(store, service, adopted)
+  if (keepsRun && hasSameContainerName(service.spec, adopted)) {
     return json({ Warnings: null, SkeinSkipped: true })
   }
   const candidate = { service, proposed: { spec: adopted, warnings: pinned.warnings }, rollback }
@@ -223,9 +219,23 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   // A Skein extension for the rollback of a stack.
   const skipsRun = flag(request, 'skipRun')
   await change(() =>
-    updateService(store, { id: service.id, version, spec, rollback, skipsRun, at }),
+    updateService(store, { id: service.id, version, spec, rollback, skipsRun, keepsRun, at }),
   )
-  return json({ Warnings })
+  return json({ Warnings, ...(keepsRun && { SkeinSkipped: true }) })
+}
+
+/** Completes and checks the spec of an update that is not a rollback. */
+async function checkAndPin(
+  components: ApiComponents,
+  request: ApiRequest,
+  { service, submitted }: { readonly service: Service; readonly submitted: ServiceSpec },
+): ReturnType<typeof pinChangedImage> {
+  const withLookup = withImageLookup(components, submitted, service)
+  const requested = withUpdateCredentials(service, withLookup, request)
+  await assertValidCron(requested, service.spec)
+  const pinned = await pinChangedImage(components, request, { service, requested })
+  assertValidWasmService(pinned.spec)
+  return pinned
 }
 
 /** Returns the warnings about a service's sites. @throws FAILED_PRECONDITION */

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { totalCount } from '../../control/state/site-state.ts'
 import type { Service } from '../../store/tables/services.ts'
-import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { CONTAINER_NAME_LABEL, type ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isJob, iterationOf } from '../../control/model/service-mode.ts'
 import { specJson } from './service-spec-json.ts'
@@ -28,7 +28,8 @@ export function isUnchangedService(store: StoreView, service: Service, next: Ser
  * Every update runs a job again, as in Docker. `stack deploy` asks the daemon to skip an update
  * that changes nothing, because only the daemon knows what the job's image resolves to.
  *
- * Whether `service` is a job that already has this spec, and is complete or still running.
+ * Whether `service` is a job that already has this spec, apart from its container name, and is
+ * complete or still running.
  */
 export function isUnchangedJob(store: StoreView, service: Service, next: ServiceSpec): boolean {
   if (!isJob(service.spec) || hasSchedule(next.Labels) || hasFailures(store, service)) return false
@@ -37,7 +38,14 @@ export function isUnchangedJob(store: StoreView, service: Service, next: Service
   // A tag that cannot be resolved at the moment does not count as a new image.
   if (before !== image && !before.startsWith(`${image}@`)) return false
   const stored = withEffectiveCount(store, withNetworkIds(store, next))
-  return isDeepStrictEqual(definitionOf(stored), definitionOf(service.spec))
+  const [a, b] = [stored, service.spec].map((spec) =>
+    definitionOf({ ...spec, Labels: { ...spec.Labels, [CONTAINER_NAME_LABEL]: '' } }),
+  )
+  return isDeepStrictEqual(a, b)
+}
+
+export function hasSameContainerName(a: ServiceSpec, b: ServiceSpec): boolean {
+  return a.Labels?.[CONTAINER_NAME_LABEL] === b.Labels?.[CONTAINER_NAME_LABEL]
 }
 
 /** Returns the spec as clients see it, without the image and the platforms that derive from it. */

@@ -1,6 +1,6 @@
 /** Adds the settings of a Compose service that a stack file cannot express to its spec. */
 import { mergePrivileges, parseSecurityOption } from '../../store/specs/security-options.ts'
-import type { Placement, ServiceSpec } from '../../store/specs/spec.ts'
+import { CONTAINER_NAME_LABEL, type Placement, type ServiceSpec } from '../../store/specs/spec.ts'
 import { escapeTemplate, mapMountTemplates } from '../../store/specs/task-templates.ts'
 import type { Service, Stack } from '../schema.ts'
 import { withoutEmpty } from '../specs/without-empty.ts'
@@ -29,7 +29,8 @@ export function withComposeSettings(
     Privileges: mergePrivileges([Privileges, ...privileges]),
   }
   const placement = { ...template.Placement, ...placementFor(platform) }
-  const Labels = { ...spec.Labels, ...dataLabel(service, stack) }
+  const containerName = withoutEmpty({ [CONTAINER_NAME_LABEL]: service.container_name })
+  const Labels = { ...spec.Labels, ...containerName, ...dataLabel(service, stack) }
   return { ...spec, Labels, TaskTemplate: { ...template, ContainerSpec, Placement: placement } }
 }
 

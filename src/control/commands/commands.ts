@@ -85,6 +85,8 @@ interface ServiceUpdate {
   readonly rollback?: boolean
   /** Gives a replicated job the spec without running it. It then counts as complete. */
   readonly skipsRun?: boolean
+  /** Gives a job the spec without beginning another run. */
+  readonly keepsRun?: boolean
   /** Wall-clock time in RFC 3339 format, for display only. */
   readonly at: string
 }
@@ -131,7 +133,7 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
     ...rest,
     spec,
     updatedFrom: service.specVersion,
-    ...jobStateAfterUpdate(store, service, { ...request, spec }),
+    ...(request.keepsRun !== true && jobStateAfterUpdate(store, service, { ...request, spec })),
     ...(request.rollback === true
       ? { updateStatus: rollbackStatus }
       : updateFields(store, service, spec)),

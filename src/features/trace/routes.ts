@@ -6,6 +6,7 @@ import { requireManager } from '../../api/access/manager.ts'
 import { errorLine, jsonLine } from '../../http/progress-stream.ts'
 import { parameter } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
+import { serviceOfContainer } from '../../store/task-names.ts'
 import { findService, findTask } from '../../api/lookup.ts'
 import type { ApiComponents } from '../../api/components.ts'
 import type { TraceRecord, TraceTarget } from './api-types.ts'
@@ -40,7 +41,9 @@ async function* encode(records: AsyncIterable<TraceRecord>): AsyncGenerator<stri
 
 /** @throws NOT_FOUND, INVALID_ARGUMENT when ambiguous, FAILED_PRECONDITION if the task has ended */
 function findTraceTarget(store: StoreView, reference: string): TraceTarget {
-  const service = catching(() => findService(store, reference), ignoreCode('NOT_FOUND'))
+  const service =
+    catching(() => findService(store, reference), ignoreCode('NOT_FOUND')) ??
+    serviceOfContainer(store, reference)
   if (service !== undefined) return { serviceId: service.id }
   const task =
     catching(() => findTask(store, reference), ignoreCode('NOT_FOUND')) ??

@@ -23,6 +23,9 @@ export const STACK_LABEL = 'com.docker.stack.namespace'
 /** Marks a service that was deployed with Compose rules. */
 export const PROJECT_LABEL = 'com.docker.compose.project'
 
+/** Holds a Compose service's `container_name`. As a label of the service, it restarts no task. */
+export const CONTAINER_NAME_LABEL = 'com.docker.compose.container-name'
+
 export interface NodeSpec {
   readonly Name?: string
   readonly Labels?: Labels

@@ -12,6 +12,7 @@ import { SwarmApi, filterQuery, ignoreNotManager } from '../../../client/swarm-a
 import { latestTask } from '../../../api/problems/task-history.ts'
 import type { ServiceJson } from '../../../api/services/service-json.ts'
 import { stackFilters } from '../../../stack/objects.ts'
+import { CONTAINER_NAME_LABEL } from '../../../store/specs/spec.ts'
 import { LogNames, type PrefixWidths } from './log-names.ts'
 import { fittedName } from '../../../store/specs/object-names.ts'
 
@@ -160,6 +161,8 @@ async function findStack(
  * @throws CommandError
  */
 async function findTargetOrContainer(api: SwarmApi, reference: string): Promise<Target> {
+  const named = await findContainerName(api, reference)
+  if (named !== undefined) return named
   const [, service = '', slot = ''] = /^(.+)\.(\w+)$/.exec(reference) ?? []
   const target = await findTarget(api, reference)
     .catch(async (error: unknown) => {
@@ -178,7 +181,29 @@ async function findTargetOrContainer(api: SwarmApi, reference: string): Promise<
       throw error
     })
     .catch(ignoreNotManager)
-  if (target !== undefined) return target
+  return target ?? findContainer(api, reference)
+}
+
+/**
+ * Finds the service that has this `container_name`, unless a service or a standalone container has
+ * the name itself. As with a container in Compose, its logs go back beyond its last restart.
+ * @throws CommandError
+ */
+async function findContainerName(api: SwarmApi, name: string): Promise<Target | undefined> {
+  const query = filterQuery({ label: [`${CONTAINER_NAME_LABEL}=${name}`] })
+  const services = (await api.services(query).catch(ignoreNotManager)) ?? []
+  const [service] = services
+  if (service === undefined) return undefined
+  const namesakes = await api.services(filterQuery({ name: [name] }))
+  if (namesakes.some(({ Spec }) => Spec.Name === name)) return undefined
+  const containers = await api.containers({ all: '1' })
+  const isStandalone = containers.some(({ Names }) => Names.includes(`/${name}`))
+  // The daemon explains a name that several services have.
+  if (isStandalone || services.length > 1) return findContainer(api, name)
+  return { ...serviceTarget(service), isContainer: true }
+}
+
+async function findContainer(api: SwarmApi, reference: string): Promise<Target> {
   const container = await api.container(reference).catch(ignoreStatus(404))
   if (container === undefined) {
     throw new CommandError(`no such service, task or container: ${reference}`)
