@@ -3,6 +3,7 @@
  * `service_completed_successfully` are gates: a failure, a timeout or Ctrl-C stops the deployment.
  * `service_started` only sets the order, so the deployment continues in those cases.
  */
+import { hasTimeToStart } from '../api/problems/task-history.ts'
 import type { ServiceJson } from '../api/services/service-json.ts'
 import type { DeploymentSettings } from '../api/stacks/deployment-json.ts'
 import { at } from '../base/assert.ts'
@@ -104,10 +105,20 @@ export class StepWaits {
       if (last !== undefined) this.#warnAboutStoppedRun(progress, gate)
       if (state === 'ready') return last !== undefined
       if (last === undefined) this.#announce(name, dependent)
+      this.#reportStart(progress, last)
       last = progress
       await this.#context.onWait(waitOf(poll, 'dependency'))
     }
     throw this.#stop(interruption(last), [`The deployment stopped before ${dependent}.`])
+  }
+
+  /** Prints a line for each attempt at a start that may be slow. */
+  #reportStart(now: ServiceProgress, before: ServiceProgress | undefined): void {
+    const [id, earlierId] = [now, before].map(
+      (progress) => progress?.slots.find((task) => hasTimeToStart(task, progress.tasks))?.ID,
+    )
+    if (id !== undefined && id !== earlierId)
+      this.#context.print(progressLine(now, this.#context.now()))
   }
 
   /** A migration that was stopped halfway may need attention, even if its next run succeeds. */
