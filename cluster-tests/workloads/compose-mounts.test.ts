@@ -81,7 +81,8 @@ mountTest('local files follow each deployment, and data is filled once', async (
   write('app/data/seed', 'edited\n')
   write('app/run.sh', '#!/bin/sh\necho two')
   const output = await deploy('app')
-  t.regex(output, /\.\/data: volume \S+ on n2 keeps its data.*Local edits are not sent/)
+  t.regex(output, /\.\/data: volume \S+ on n2 keeps its data/)
+  t.regex(output, /the service may have changed them.*app\/data\/seed/)
   t.notRegex(output, /Updating service app_logs/)
   t.is(await shell('app_web', '/site/run.sh; cat /data/seed /acme.json'), 'two\nreal\nkey')
 })
@@ -101,6 +102,26 @@ mountTest('files roll back, and data outlives its stack', async (t) => {
   write('app/data/seed', 'again\n')
   await deploy('app')
   t.is(await shell('app_web', 'cat /data/seed /acme.json'), 'again\nkey')
+})
+
+mountTest("edits are sent on request, and spare the service's writes (long)", async (t) => {
+  for (const name of ['app.yml', 'rows', 'journal']) write(`conf/data/${name}`, 'first\n')
+  writeProject('conf', { web: ['./data:/data'] })
+  await deploy('conf')
+  await shell('conf_web', 'echo live >/data/rows; rm /data/journal; touch /dev/shm/old-task')
+  write('conf/data/app.yml', 'edited\n')
+  // A new checkout makes stale files look like edits.
+  for (const name of ['rows', 'journal']) write(`conf/data/${name}`, 'first\n')
+  const advice =
+    /edits are not sent: \S+app\.yml\n.*: skein .*deploy --compose-file .* --send '?([^'\n]+)/
+  const [, folder = ''] = advice.exec(await deploy('conf')) ?? []
+  await t.throwsAsync(deploy('conf', '--send', folder, '--dry-run'), { message: /Would send/ })
+  t.is(await shell('conf_web', 'cat /data/app.yml'), 'first')
+  await deploy('conf', '--send', folder)
+  const read = 'test ! -e /dev/shm/old-task; test -w /data/app.yml; cat /data/*'
+  t.is(await shell('conf_web', read), 'edited\nlive')
+  await deploy('conf', '--send', join(folder, 'rows'))
+  t.is(await shell('conf_web', read), 'edited\nfirst')
 })
 
 mountTest('a large folder is uploaded to the node of its task (long)', async (t) => {

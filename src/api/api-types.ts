@@ -1,4 +1,5 @@
 /** The core's `/skein/` routes. Each feature declares its own in its `api-types.ts`. */
+import type { EditState, FileEdit } from '../store/specs/local-volume.ts'
 import type { DockerVolumeJson } from './nodes/docker-host.ts'
 import type { input } from 'zod'
 import type { Step, DryRunProblem } from './dry-run/steps.ts'
@@ -315,6 +316,12 @@ declare module '../http/skein-routes.ts' {
       consumes: 'application/x-tar'
       response: { Warnings: readonly string[] } | undefined
     }
+    /** Compare files with those in a volume, and replace the ones that come with their content. */
+    'POST /skein/volumes/{name}/edits': {
+      access: 'change'
+      request: { Files: readonly FileEdit[] }
+      response: { States: readonly EditState[] }
+    }
     /**
      * Check which of the paths a node lacks, whether it meets the placement constraints, and which
      * of the volumes hold data in Docker on that node.
@@ -366,5 +373,7 @@ declare module '../http/skein-routes.ts' {
      * Restore a volume on any node from an archive. Without warnings, there is no response body.
      */
     'POST /skein/nodes/{node}/volumes/{name}/files': SkeinRoutes['POST /skein/volumes/{name}/files']
+    /** Compare or replace files in a volume on any node. */
+    'POST /skein/nodes/{node}/volumes/{name}/edits': SkeinRoutes['POST /skein/volumes/{name}/edits']
   }
 }

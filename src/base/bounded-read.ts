@@ -35,7 +35,7 @@ export async function readAtMost(
 }
 
 /** Reads a file, or standard input for `-`. @throws as {@link readAtMost} */
-export function readAtMostSync(path: string, maxBytes: number): Buffer {
+export function readAtMostSync(path: string | Buffer, maxBytes: number): Buffer {
   const file = path === '-' ? 0 : openSync(path, 'r')
   try {
     const buffer = Buffer.allocUnsafe(maxBytes + 1)
@@ -44,7 +44,7 @@ export function readAtMostSync(path: string, maxBytes: number): Buffer {
       if (count === 0) return Buffer.from(buffer.subarray(0, length))
       length += count
     }
-    throw tooLarge(inputName(path), maxBytes)
+    throw tooLarge(inputName(String(path)), maxBytes)
   } finally {
     if (path !== '-') closeSync(file)
   }

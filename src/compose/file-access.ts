@@ -18,8 +18,15 @@ export interface FileAccess {
   describe?(path: string, options: { readonly followsLink: boolean }): FileInfo | undefined
   /** Reads a file that may be too large for `readBytes`. @throws INVALID_ARGUMENT */
   readChunks?(path: string): AsyncIterable<Uint8Array>
+  /** @throws INVALID_ARGUMENT if the file cannot be read */
+  checkReadable?(path: string): void
+  /** Follows the symbolic links in a path, as far as it exists. */
+  resolveLinks?(path: string): string
+  /** Returns the user ID of the owner of the project's directory. */
+  projectOwner?(directory: string): number | undefined
 }
 
+/** Names and link targets are as in `formats/file-names.ts`. */
 export interface FileInfo {
   readonly type: 'file' | 'directory' | 'symlink' | 'special'
   readonly mode: number
@@ -31,4 +38,15 @@ export interface FileInfo {
   readonly linkPath: string
   /** The sorted entries of a directory. */
   readonly names: readonly string[]
+  /** Absent in a bundle from 0.4.0. */
+  readonly inode?: Inode | undefined
+}
+
+interface Inode {
+  readonly uid: number
+  readonly gid: number
+  /** The setuid, setgid and sticky bits, which are not part of `mode`. */
+  readonly specialBits: number
+  /** Set only if the file has several hard links, and equal for all of them. */
+  readonly id?: string | undefined
 }

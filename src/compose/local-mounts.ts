@@ -55,6 +55,10 @@ function marked(mount: Mount, written: Tree | undefined): Mount {
   return { ...(options?.includes('rw') && { read_only: false }), ...mount, localSource: source }
 }
 
+export function isVersionControl(name: string): boolean {
+  return ['.git', '.hg', '.svn', '.bzr', '.jj', '.pijul', '_darcs', 'CVS'].includes(name)
+}
+
 export interface LocalFile extends FileInfo {
   readonly path: string
   /** The path in an archive, with forward slashes. */
@@ -63,7 +67,7 @@ export interface LocalFile extends FileInfo {
 
 /**
  * Walks a file or folder. As in a bind mount, only a link at the top is followed.
- * @yields each entry before its children, leaving out sockets, pipes, devices and `skipped` paths
+ * @yields each entry before its children, leaving out the `skipped` paths
  * @throws INVALID_ARGUMENT
  */
 export function* walkLocalFiles(
@@ -77,7 +81,7 @@ export function* walkLocalFiles(
     if (info?.type === 'special' && next === top) {
       throw fileError(top.path, 'a socket, pipe or device cannot be sent; use its path on the node')
     }
-    if (info === undefined || info.type === 'special') continue
+    if (info === undefined) continue
     yield { ...info, ...next }
     for (const child of info.names.toReversed()) {
       const path = join(next.path, child)

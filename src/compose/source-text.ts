@@ -1,6 +1,7 @@
 /** Reads hand-written files from the disk or from standard input. */
 import { inputName, readAtMostSync } from '../base/bounded-read.ts'
 import { isSwarmError } from '../base/errors.ts'
+import { encodeFileName } from '../formats/file-names.ts'
 import { decodeSource } from './decode-source.ts'
 import { fileError } from './errors.ts'
 
@@ -20,7 +21,7 @@ export function readSource(path: string, maxBytes = FILE_BYTES_MAX): string {
 /** @throws INVALID_ARGUMENT if the file cannot be read or is too large */
 export function readBytes(path: string, maxBytes = FILE_BYTES_MAX): Buffer {
   try {
-    return readAtMostSync(path, maxBytes)
+    return readAtMostSync(path === '-' ? path : encodeFileName(path), maxBytes)
   } catch (error) {
     if (isSwarmError(error)) throw error
     throw fileError(path, describeFileError(error as NodeJS.ErrnoException))

@@ -12,12 +12,16 @@ import type { DiskSpace } from '../host/reclaimer.ts'
 import { openUnlinkedFile } from '../host/files/unlinked-file.ts'
 import { SwarmError, ignoreErrno } from '../base/errors.ts'
 import { isExternalVolume, type Volume, type VolumeFiles } from '../store/specs/local-volume.ts'
+import type { EditState, FileEdit } from '../store/specs/local-volume.ts'
 import { decompress } from '../image/archives/decompression.ts'
 import type { NodeContainerOperations } from './container-operations.ts'
 import { VolumePauses, type VolumePauseComponents } from './volume-pauses.ts'
 
 interface VolumeFilesComponents extends VolumePauseComponents {
-  readonly volumes: Pick<VolumeStore, 'find' | 'users' | 'spaceUsedBy' | 'replace' | 'copies'>
+  readonly volumes: Pick<
+    VolumeStore,
+    'find' | 'users' | 'spaceUsedBy' | 'replace' | 'copies' | 'exclusively' | 'identities'
+  >
   readonly operations: Pick<NodeContainerOperations, 'pauseTemporarily' | 'isPausedByUser'>
   readonly diskSpace: DiskSpace
 }
@@ -38,10 +42,7 @@ export class NodeVolumeFiles implements VolumeFiles {
     name: string,
     { pause, signal }: Parameters<VolumeFiles['read']>[1],
   ): Promise<AsyncIterable<Uint8Array>> {
-    await this.#components.volumes.copies.beforeRead(name)
-    const volume = await this.#components.volumes.find(name)
-    if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)
-    if (isExternalVolume(volume.options)) throw mountedStorageError(name)
+    const volume = await this.#localVolume(name)
     const users = pause ? await this.#pauses.runningUsers([name]) : []
     // Load the code before any container is paused.
     const { packVolumeFiles } = await import('./volume-tar-out.ts')
@@ -66,6 +67,27 @@ export class NodeVolumeFiles implements VolumeFiles {
     }
     await this.#components.volumes.replace(name, fill, options)
     return warnings
+  }
+
+  async edit(name: string, edits: readonly FileEdit[]): Promise<EditState[]> {
+    const { volumes } = this.#components
+    const { editFile } = await import('./volume-edits.ts')
+    return await volumes.exclusively([name], async () => {
+      const volume = await this.#localVolume(name)
+      if (edits.some(({ Content }) => Content !== undefined))
+        await volumes.identities.beforeWrite(name, 'changed')
+      const states: EditState[] = []
+      for (const edit of edits) states.push(await editFile(volume, edit))
+      return states
+    })
+  }
+
+  async #localVolume(name: string): Promise<Volume> {
+    await this.#components.volumes.copies.beforeRead(name)
+    const volume = await this.#components.volumes.find(name)
+    if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)
+    if (isExternalVolume(volume.options)) throw mountedStorageError(name)
+    return volume
   }
 
   /** @yields each chunk once the disk has space for it */

@@ -8,8 +8,10 @@ import { isSwarmError } from '../base/errors.ts'
 import { indentedMessage } from '../base/printable.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { nameList } from '../base/wording.ts'
+import { nextForceUpdate } from '../client/service-changes.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import type { LoadedStack } from '../compose/load.ts'
+import { isJob } from '../control/model/service-mode.ts'
 import { PROJECT_LABEL, type Labels, type ServiceSpec } from '../store/specs/spec.ts'
 import { addedLabels } from './added-labels.ts'
 import type { DeployContext, ImageBuilds } from './deploy-context.ts'
@@ -17,6 +19,7 @@ import { StackDescription, type Delivery, type StackOptions } from './desired-st
 import { Executor } from './executor.ts'
 import { isGated } from './gate-order.ts'
 import { planBindMounts, type MountPlan } from './mounts/bind-mounts.ts'
+import { LocalEdits, type EditOptions } from './mounts/local-edits.ts'
 import { uploader, type Upload } from './mounts/uploads.ts'
 import { stackFilters } from './objects.ts'
 import { StackPlan } from './plan.ts'
@@ -50,6 +53,8 @@ export interface DeployOptions extends StackOptions {
   readonly beforeChanges?: ((plan: StackPlan) => Promise<void>) | undefined
   /** Pins a service's image in place of the daemon, whatever `resolveImage` says. */
   readonly pin?: (spec: ServiceSpec) => ServiceSpec
+  /** If set, the deployment looks for local edits to its data folders. */
+  readonly edits?: EditOptions | undefined
   /** The ID for the deployment's record. By default, it is random. */
   readonly id?: string | undefined
 }
@@ -69,12 +74,14 @@ export class Deployment {
   readonly #options: DeployOptions
   /** Registry credentials by image. */
   readonly #credentials = new Map<string, string | undefined>()
+  readonly #edits: LocalEdits | undefined
 
   constructor(context: DeployContext, loaded: LoadedStack, options: DeployOptions) {
     this.#context = context
     this.#api = new SwarmApi(context.client)
     this.#loaded = loaded
     this.#options = options
+    this.#edits = options.edits && new LocalEdits(context, loaded.access, options.edits)
   }
 
   /** @throws DeploymentStop, ApiError, INVALID_ARGUMENT */
@@ -98,6 +105,7 @@ export class Deployment {
     const { name, isDryRun, builds, sign, beforeChanges } = this.#options
     if (this.#loaded.stack.dialect === 'compose') await assertSupportsCompose(this.#api)
     const mounts = await planBindMounts(this.#api, this.#loaded, name)
+    const unsent = (await this.#edits?.find(mounts.dataFolders)) ?? []
     let { plan, history } = await this.#validatedPlan(mounts, { isBuilt: false })
     if (isDryRun && this.#options.isBuilt !== true) builds?.skip()
     if (!isDryRun && (builds !== undefined || sign !== undefined)) {
@@ -106,8 +114,9 @@ export class Deployment {
       // The swarm may have changed during a long build.
       ;({ plan, history } = await this.#validatedPlan(mounts, { isBuilt: true }))
     }
-    for (const warning of [...mounts.notices, ...plan.warnings]) this.#warn(warning)
+    for (const warning of [...mounts.notices, ...unsent, ...plan.warnings]) this.#warn(warning)
     await beforeChanges?.(plan)
+    await this.#edits?.send({ isDryRun })
     this.#warnAboutSkippedGates(plan)
     return { plan, history, upload: uploader(this.#context, mounts.uploads) }
   }
@@ -125,7 +134,7 @@ export class Deployment {
       return addedLabels(spec, current?.Spec, ownedLabels[spec.Name])
     }
     const { desired, problems, unreadable } = new StackDescription(loaded, this.#options, {
-      deliveryOf: (spec) => this.#deliveryOf(spec, uploads),
+      deliveryOf: (spec) => this.#deliveryOf(this.#withRestart(spec, services), uploads),
       addedLabels: addedTo,
     })
     const { errorAt } = loaded
@@ -190,6 +199,19 @@ export class Deployment {
       `Warning: --detach skips the depends_on conditions of ${nameList(names, 10)}, so the ` +
         'deployment continues even if a dependency is not ready or fails. To wait, omit --detach.',
     )
+  }
+
+  /** A service has to restart to read the edits to its volumes. */
+  #withRestart(
+    spec: ServiceSpec,
+    services: readonly { readonly Spec: ServiceSpec }[],
+  ): ServiceSpec {
+    const { Mounts: mounts = [] } = spec.TaskTemplate.ContainerSpec
+    const current = services.find(({ Spec }) => Spec.Name === spec.Name)?.Spec.TaskTemplate
+    if (!current || isJob(spec) || !mounts.some(({ Source }) => this.#edits?.changes(Source)))
+      return spec
+    const ForceUpdate = nextForceUpdate(current.ForceUpdate ?? 0)
+    return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ForceUpdate } }
   }
 
   #deliveryOf(spec: ServiceSpec, uploads: MountPlan['uploads']): Delivery {

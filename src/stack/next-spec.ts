@@ -30,7 +30,9 @@ export function nextSpec(
   if (desired.EditedFrom !== undefined)
     spec = editedSpec(key, { base: base && withIds(base, ids), edited: spec, current })
   if (current === undefined || spec === current) return spec
-  const ForceUpdate = current.TaskTemplate.ForceUpdate ?? 0
+  const [own = 0, deployed = 0] = [file, current].map((each) => each.TaskTemplate.ForceUpdate)
+  // A client that has sent local edits asks for a restart with a higher count.
+  const ForceUpdate = desired.Compose && BigInt(own) > BigInt(deployed) ? own : deployed
   spec = withCurrentScale({ ...spec, TaskTemplate: { ...spec.TaskTemplate, ForceUpdate } }, current)
   const isSameImage = spec.Labels?.[IMAGE_LABEL] === current.Labels?.[IMAGE_LABEL]
   return service.KeepsImage && isSameImage ? withCurrentImage(spec, current, desired) : spec

@@ -13,11 +13,12 @@ export class RecordingClient extends ApiClient {
   readonly steps: Step[] = []
   /** Lets the text of a prediction name local files instead of the secrets that carry them. */
   localSources: LocalSources = new Map()
-  readonly #daemon: ApiClient
+  /** Sends requests instead of recording them. */
+  readonly daemon: ApiClient
 
   constructor({ host, command, endpoint }: ApiClient) {
     super(host, command, endpoint)
-    this.#daemon = new ApiClient(host, command, endpoint)
+    this.daemon = new ApiClient(host, command, endpoint)
   }
 
   /** A recorded request resolves to an empty ID, which the daemon replaces in later steps. */
@@ -47,12 +48,12 @@ export class RecordingClient extends ApiClient {
    */
   async predict(): Promise<Prediction> {
     const body = { Steps: this.steps }
-    const result = await this.#ask(this.#daemon.request('POST /skein/dry-run', { body }))
+    const result = await this.#ask(this.daemon.request('POST /skein/dry-run', { body }))
     const isDeployment = this.steps.some(({ Query }) => Query?.['rotate'] !== undefined)
     if ('Problem' in result)
       throw new ApiError(result.Problem.Status, indentedMessage(result.Problem.Message))
     const prediction = isDeployment ? withPlainRotations(result) : result
-    const api = new SwarmApi(this.#daemon)
+    const api = new SwarmApi(this.daemon)
     const readable = await readableChanges(api, prediction.Objects, this.localSources)
     return { ...prediction, [READABLE]: readable }
   }
@@ -60,7 +61,7 @@ export class RecordingClient extends ApiClient {
   /** Validates the steps as if the recorded requests had been sent. `predict` checks those. */
   async #validate({ body }: CallOptions): Promise<unknown> {
     const Steps = [...this.steps, ...(body as { readonly Steps: readonly Step[] }).Steps]
-    const response = this.#daemon.request('POST /skein/validate', { body: { Steps } })
+    const response = this.daemon.request('POST /skein/validate', { body: { Steps } })
     const { Problems, MissingImages = [] } = await this.#ask(response)
     const shift = (items: typeof Problems): typeof Problems =>
       items

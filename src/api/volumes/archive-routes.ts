@@ -1,12 +1,14 @@
-/** `/skein/volumes/{name}/files`: saves a volume as a tar archive, or restores it from one. */
+/** Saves a volume as a tar archive, restores it from one, or replaces single files in it. */
 import type { ApiComponents } from '../components.ts'
 import { onAnyNode } from './any-node.ts'
+import { editsBody } from './volume-schema.ts'
+import { decode } from '../../http/decode.ts'
 import { empty, json } from '../../http/reply.ts'
-import { flag, parameter } from '../../http/request.ts'
+import { flag, jsonBody, parameter } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
 
 /**
- * Both routes require `change` access. Read-only users must not download a volume, because its
+ * These routes require `change` access. Read-only users must not download a volume, because its
  * files may contain secrets.
  */
 export function volumeFileRoutes({
@@ -22,6 +24,10 @@ export function volumeFileRoutes({
       const options = { mustBeNew: flag(request, 'create') }
       const Warnings = await volumeFiles.replace(parameter(request, 'name'), request.body, options)
       return Warnings.length === 0 ? empty(204) : json({ Warnings })
+    }),
+    skeinRoute('POST /skein/volumes/{name}/edits', 'change', async (request) => {
+      const { Files: edits } = decode(editsBody, await jsonBody(request))
+      return json({ States: await volumeFiles.edit(parameter(request, 'name'), edits) })
     }),
   ].flatMap(onAnyNode)
 }

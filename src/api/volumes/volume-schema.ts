@@ -5,6 +5,8 @@ import type { VolumeRequest } from '../../store/specs/local-volume.ts'
 import { decode } from '../../http/decode.ts'
 import { labels } from '../../http/schema-fields.ts'
 
+const FILE_NAME = /^(?!\.\.?$)[^\0\u0100-\uffff]{1,255}$/
+
 /** `POST /volumes/create`. */
 export const volumeBody = z
   .looseObject({
@@ -15,6 +17,26 @@ export const volumeBody = z
     ClusterVolumeSpec: z.looseObject({}),
   })
   .exactPartial()
+
+/** `POST /skein/volumes/{name}/edits`. */
+export const editsBody = z.object({
+  Files: z.array(
+    z.object({
+      Path: z
+        .string()
+        .refine(
+          (path) => path.split('/').every((name) => FILE_NAME.test(name)),
+          'must be a path inside the volume',
+        ),
+      Mode: z.int().nonnegative(),
+      SizeBytes: z.int().nonnegative(),
+      ModifiedSeconds: z.int().nonnegative(),
+      Digest: z.string().optional(),
+      Content: z.base64().optional(),
+      Overwrite: z.boolean().optional(),
+    }),
+  ),
+})
 
 /** @throws INVALID_ARGUMENT */
 export function decodeVolumeRequest(value: unknown): VolumeRequest {

@@ -1,9 +1,11 @@
 /** `skein deploy` */
+import { shellWord } from '../../base/wording.ts'
 import { localFiles } from '../../compose/local-files.ts'
 import { loadProject } from '../../compose/project.ts'
 import { builderFlag } from '../flags/builder-flag.ts'
 import { withDryRun } from '../dry-run/command.ts'
-import type { Command, Flag } from '../parser/command.ts'
+import type { Arguments } from '../parser/arguments.ts'
+import type { Command, CommandContext, Flag } from '../parser/command.ts'
 import {
   DEPLOY_FLAGS,
   composeFiles,
@@ -33,6 +35,12 @@ const FLAGS: readonly Flag[] = [
     value: 'name',
     help: 'Also deploy the services of this profile',
   },
+  {
+    name: 'send',
+    kind: 'list',
+    value: 'path',
+    help: "Send a writable folder's edits, or overwrite one file, and restart its services",
+  },
   { name: 'sign', kind: 'boolean', help: 'Sign the images that are new, as skein trust sign does' },
   ...SIGNING_FLAGS.filter(({ name }) => name !== 'expires'),
 ]
@@ -43,6 +51,7 @@ export const deploy: Command = withDryRun({
   examples: [
     { help: 'Build and deploy the Compose file in this directory', line: 'skein deploy' },
     { help: 'Show what would change', line: 'skein deploy --dry-run' },
+    { help: 'Also send your edits to a writable folder', line: 'skein deploy --send config' },
     {
       help: 'Deploy two merged files as the stack "shop"',
       line: 'skein deploy -f compose.yaml -f production.yaml shop',
@@ -61,7 +70,8 @@ export const deploy: Command = withDryRun({
       profiles: args.list('profile'),
     })
     const parsed = parseDeployOptions(context, args, name)
-    const options = { ...parsed, needsImages: parsed.resolveImage !== 'never' }
+    const edits = { paths: args.list('send'), command: repeatedCommand(context, args) }
+    const options = { ...parsed, edits, needsImages: parsed.resolveImage !== 'never' }
     context.console.write(`Deploying ${name} from ${files.join(', ')}\n`)
     for (const notice of loaded.notices) context.console.writeError(`${notice}\n`)
     const hasBuilds = Object.values(loaded.stack.services).some(({ build }) => build !== undefined)
@@ -73,3 +83,19 @@ export const deploy: Command = withDryRun({
     return signal?.aborted === true ? 1 : exitCode
   },
 })
+
+/** Returns the command with the flags that decide what is deployed, and how. */
+function repeatedCommand({ hostChoice = {} }: CommandContext, args: Arguments): string {
+  const selector = (['host', 'context'] as const).flatMap((name) => {
+    const value = hostChoice[name]
+    return value === undefined ? [] : `--${name} ${shellWord(value)}`
+  })
+  const flags = [...DEPLOY_FLAGS, ...FLAGS].flatMap(({ name, kind }) =>
+    args.list(name).flatMap((value) => {
+      if (name === 'send' || name === 'quiet') return []
+      if (kind !== 'boolean') return `--${name} ${shellWord(value)}`
+      return value === 'true' ? `--${name}` : `--${name}=false`
+    }),
+  )
+  return ['skein', ...selector, 'deploy', ...flags, ...args.positionals].join(' ')
+}

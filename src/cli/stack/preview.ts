@@ -19,6 +19,7 @@ export async function printChanges(
       ...options,
       isBuilt: true,
       needsImages: false,
+      edits: options.edits?.paths.length === 0 ? undefined : options.edits,
     }).rehearse()
     const prediction = await client.predict()
     const lines = changeLines(prediction)

@@ -12,6 +12,8 @@ import {
   archiveOf,
   archivePartPath,
   deployedSubpathOf,
+  isSetIdProgram,
+  projectOwnerOf,
 } from '../../store/specs/compose-mounts.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { Owner } from './id-mapping.ts'
@@ -49,13 +51,16 @@ export async function unpackArchive(
   })
   await using root = await Directory.openRoot(directory)
   const nowSeconds = ((await root.entry('.')).stats?.mtimeMs ?? 0) / 1000
-  const rules = { setsOwners: false, isSparse: true, makeNode: refuseSpecialFile }
+  // Without root, containers have only one user.
+  const setsOwners = process.geteuid?.() === 0
+  const rules = { setsOwners, isSparse: true, makeNode: refuseSpecialFile }
   await using writer = new TreeWriter(root, rules)
   const reader = new TarReader({ maxEntries: Infinity, maxContentBytes: ARCHIVE_BYTES_MAX })
   for (const event of reader.push(tar)) {
     if (event.type === 'entry') {
       const modifiedSeconds = event.entry.modifiedSeconds || nowSeconds
-      const entry = { ...event.entry, mode: event.entry.mode & 0o777, modifiedSeconds }
+      const mode = event.entry.mode & (setsOwners ? 0o7777 : 0o1777)
+      const entry = { ...event.entry, mode, modifiedSeconds }
       await writer.create(entry, await writer.locate(entry.path))
     } else if (event.type === 'data') await writer.write(event.bytes)
     else if (event.type === 'hole') writer.skip(event.sizeBytes)
@@ -94,15 +99,21 @@ export async function prepareDeployedFiles(
     await creation.catch(ignoreErrno('EEXIST'))
   }
   if (user === undefined || user.uid === 0 || (name !== '' && isReadOnly)) return
-  await chownTree(await found.directory.entry(found.name), user)
+  const owners = [0, Number(projectOwnerOf(mount) ?? 0)].filter((uid) => uid !== user.uid)
+  await chownTree(await found.directory.entry(found.name), owners, user)
 }
 
-/** Gives root's files to `user`. A directory comes last, so an interrupted run is repeated. */
-async function chownTree({ directory, name, stats }: FileLocation, user: Owner): Promise<void> {
-  if (stats?.uid !== 0) return
+/** A directory comes last, so that an interrupted run is repeated. */
+async function chownTree(
+  { directory, name, stats }: FileLocation,
+  owners: readonly number[],
+  user: Owner,
+): Promise<void> {
+  if (stats === undefined || !owners.includes(stats.uid)) return
+  if (isSetIdProgram(stats.isFile(), stats.mode)) return
   await using inner = await directory.open(name)
   if (inner !== undefined) {
-    for (const child of await inner.names()) await chownTree(await inner.entry(child), user)
+    for (const child of await inner.names()) await chownTree(await inner.entry(child), owners, user)
   }
   await lchown(directory.at(name), user.uid, user.gid).catch(ignoreErrno('ENOENT'))
 }

@@ -4,8 +4,9 @@ import { brotliCompressSync, constants } from 'node:zlib'
 import { fileError } from '../../compose/errors.ts'
 import type { FileAccess } from '../../compose/file-access.ts'
 import { walkLocalFiles, type LocalFile } from '../../compose/local-mounts.ts'
+import { encodeFileName } from '../../formats/file-names.ts'
 import { tarEnd, tarHeader, tarPadding, type TarMember } from '../../formats/tar/tar-writer.ts'
-import { ARCHIVE_BYTES_MAX } from '../../store/specs/compose-mounts.ts'
+import { ARCHIVE_BYTES_MAX, isSetIdProgram } from '../../store/specs/compose-mounts.ts'
 
 /** Every node keeps the secrets in memory, including the versions for a rollback. */
 export const PACKED_BYTES_MAX = 4 * 1024 * 1024
@@ -24,8 +25,13 @@ export interface Content {
   readonly isFile: boolean
   /** The paths inside a folder that have volumes of their own. */
   readonly skipped: readonly string[]
-  /** Data keeps its times. Other files do not, so that a new checkout is not a change. */
-  readonly keepsTimes?: boolean
+  /**
+   * Data keeps its times, owners, special bits and hard links. Other files do not, so that a new
+   * checkout is not a change.
+   */
+  readonly isData?: boolean
+  /** The user whose files are sent as root's. */
+  readonly rootAlias?: number | undefined
   /** Empty entries to add unless they exist. Nothing can be created in a read-only mount. */
   readonly mountPoints?: readonly TarMember[]
 }
@@ -34,20 +40,42 @@ export function filesOf({ access, path, isFile, skipped }: Content): Generator<L
   return walkLocalFiles(access, { path, name: isFile ? FILE_NAME : '.' }, skipped)
 }
 
-function headerOf(file: LocalFile, modifiedSeconds = 0): Uint8Array {
-  const { name: path, mode, sizeBytes, linkPath } = file
-  const type = file.type === 'special' ? 'file' : file.type
-  return tarHeader({ path, type, mode, sizeBytes, linkPath, modifiedSeconds })
+/** @yields the files that an archive can hold, each with its header */
+function* membersOf(content: Content): Generator<readonly [LocalFile, TarMember]> {
+  const firstNames = new Map<string, string>()
+  for (const file of filesOf(content)) {
+    const { name, type, mode, sizeBytes } = file
+    if (type === 'special') continue
+    const [path, linkPath] = [byteString(name), byteString(file.linkPath)]
+    const plain = { path, type, mode, sizeBytes, linkPath, nameEncoding: 'latin1' } as const
+    const member = content.isData ? { ...plain, ...attributesOf(file, content) } : plain
+    const id = content.isData ? file.inode?.id : undefined
+    const first = id === undefined ? undefined : firstNames.get(id)
+    if (first === undefined) yield [file, member]
+    else yield [file, { ...member, type: 'hardlink', linkPath: first, sizeBytes: 0 }]
+    if (id !== undefined) firstNames.set(id, first ?? path)
+  }
+}
+
+export function byteString(name: string): string {
+  return encodeFileName(name).toString('latin1')
+}
+
+function attributesOf(file: LocalFile, { rootAlias }: Content): Partial<TarMember> {
+  const { uid = 0, gid = 0, specialBits = 0 } = file.inode ?? {}
+  const mode = file.mode | specialBits
+  const becomesRoot = uid === rootAlias && !isSetIdProgram(file.type === 'file', mode)
+  return { mode, modifiedSeconds: file.modifiedSeconds ?? 0, ...(!becomesRoot && { uid, gid }) }
 }
 
 /** @yields a tar archive. @throws INVALID_ARGUMENT if a file cannot be read */
 export async function* archive(content: Content, modifiedSeconds = 0): AsyncGenerator<Uint8Array> {
   const { access, mountPoints = [] } = content
   const missing = new Map(mountPoints.map((member) => [member.path, member]))
-  for (const file of filesOf(content)) {
+  for (const [file, member] of membersOf(content)) {
     missing.delete(file.name)
-    yield headerOf(file, (content.keepsTimes && file.modifiedSeconds) || modifiedSeconds)
-    if (file.type !== 'file') continue
+    yield tarHeader({ ...member, modifiedSeconds: member.modifiedSeconds || modifiedSeconds })
+    if (member.type !== 'file') continue
     let sizeBytes = 0
     for await (const chunk of access.readChunks?.(file.path) ?? [access.readBytes(file.path)]) {
       sizeBytes += chunk.length
@@ -66,8 +94,8 @@ export async function* archive(content: Content, modifiedSeconds = 0): AsyncGene
 /** Returns the contents of the archive's secrets, or undefined if it is too large. */
 export async function packParts(content: Content): Promise<Buffer[] | undefined> {
   let sizeBytes = 0
-  for (const file of filesOf(content)) {
-    sizeBytes += headerOf(file).length + file.sizeBytes
+  for (const [, member] of membersOf(content)) {
+    sizeBytes += tarHeader(member).length + (member.sizeBytes ?? 0)
     if (sizeBytes > ARCHIVE_BYTES_MAX) return undefined
   }
   if (sizeBytes === 0 && (content.mountPoints ?? []).length === 0) return []

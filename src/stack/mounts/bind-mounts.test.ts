@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -17,7 +18,8 @@ import { StackDraft, type SwarmFacts } from './stack-draft.ts'
 import { deployedSubpathOf, isRequiredVolume } from '../../store/specs/compose-mounts.ts'
 import { at } from '../../base/assert.ts'
 import { replacedVolumes } from './data-conflicts.ts'
-import { unpackArchive } from '../../runtime/shared/deployed-files.ts'
+import { testRequiring } from '../../base/testing/needs.ts'
+import { prepareDeployedFiles, unpackArchive } from '../../runtime/shared/deployed-files.ts'
 
 type Services = Record<string, string[] | object>
 
@@ -284,6 +286,48 @@ test('a data folder keeps its modification times', async (t) => {
   const { sent } = await project.deploy({ w: ['./data:/d'] })
   await unpackArchive(project.directory, sent)
   t.is(fs.statSync(join(project.directory, 'photo')).mtimeMs, 1_000_000)
+})
+
+testRequiring('root')('a data folder arrives with its owners, bits, links and names', async (t) => {
+  const project = new Project(t, { 'data/own': 'x', 'data/db/rows': 'x', 'data/tool': 'x' })
+  const shell = (script: string) => execFileSync('sh', ['-ec', script], { cwd: project.directory })
+  shell(String.raw`mkdir volume; cd data; name=$(printf 'caf\351'); ln own $name; ln -s $name link
+    mkfifo pipe; chown -R 1000:1000 ..; chown -R 70:71 db; chmod 3770 db; chmod 4755 tool`)
+  const { sent, specs, text } = await project.deploy({ w: ['./data:/d'] })
+  t.regex(text, /pipes and devices are left out: \.\/pipe/)
+  const volume = join(project.directory, 'volume')
+  await unpackArchive(volume, sent)
+  const list = (path: string) =>
+    shell(`find ${path} ! -type p -printf '%P %U:%G %m %n %l\\n' | sort`).toString('latin1')
+  t.is(list('volume'), list('data'))
+
+  const mount = at(at(specs, 0).TaskTemplate.ContainerSpec.Mounts ?? [], 0)
+  await prepareDeployedFiles(mount, volume, { parts: [], user: { uid: 5, gid: 5 } })
+  t.regex(list('volume'), /^ 5:5 .*db 70:71 3770.*own 5:5 .*tool 1000:1000 4755/s)
+  t.deepEqual((await project.deploy({ w: ['./data:/d'] })).specs, specs)
+
+  project.swarm = { services: [], tasks: [], volumes: [], hasOldNodes: true }
+  const mixed = await project.deploy({ w: ['./data:/d'] })
+  t.regex(mixed.text, /may drop the owners .*: \.\/db, \.\/db\/rows and \.\/tool$/m)
+  await unpackArchive(volume, mixed.sent)
+  t.regex(list('volume'), /own 0:0 .*tool 1000:1000 4755/s)
+})
+
+test('paths to the same folder share a volume, unless each already has one', async (t) => {
+  const [fresh, old] = [new Project(t, { 'data/db/a': 'x' }), new Project(t)]
+  fs.symlinkSync('data', join(fresh.directory, 'alias'))
+  fs.symlinkSync('.', join(fresh.directory, 'home'))
+  const others = { b: ['./alias:/d'], c: ['~/alias/db:/d:ro'] }
+  const services = { a: ['./data:/d'], ...others }
+  const { mounts, specs } = await fresh.deploy(services)
+  t.deepEqual(mounts, [['s_data /d'], ['s_data /d'], ['s_data db/ /d ro']])
+  t.deepEqual((await fresh.deploy(services)).specs, specs)
+  t.deepEqual((await fresh.deploy(others)).mounts, mounts.slice(1))
+
+  const before = await old.deploy(services)
+  fs.mkdirSync(join(old.directory, 'data'))
+  fs.symlinkSync('data', join(old.directory, 'alias'))
+  t.deepEqual((await old.deploy(services)).specs, before.specs)
 })
 
 test('a service with a standby and its jobs are not pinned, and its host paths are refused', async (t) => {

@@ -6,6 +6,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { filterQuery, type SwarmApi } from '../../client/swarm-api.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import { stackFilters } from '../objects.ts'
+import { fetchHistory } from '../recorded-deployment.ts'
 import { RecordingClient } from '../recording-client.ts'
 import { NOTHING_DEPLOYED } from '../validation.ts'
 import type { Content } from './archives.ts'
@@ -13,7 +14,7 @@ import { externalMounts, planExternalVolumes } from './external-volumes.ts'
 import { planHostBinds } from './host-binds.ts'
 import { pathSurvey, type PathSurvey } from './host-placement.ts'
 import { planLocalBinds } from './local-binds.ts'
-import { StackDraft, bindsOf } from './stack-draft.ts'
+import { StackDraft, bindsOf, type DataFolder } from './stack-draft.ts'
 
 export interface MountPlan {
   /** The stack, with volumes and secrets in place of its local files. */
@@ -21,6 +22,7 @@ export interface MountPlan {
   /** One or more lines about each mount. */
   readonly notices: readonly string[]
   readonly uploads: ReadonlyMap<string, Content>
+  readonly dataFolders: readonly DataFolder[]
 }
 
 /** Only reads from the swarm. @throws ApiError, INVALID_ARGUMENT with one line for each problem */
@@ -31,13 +33,15 @@ export async function planBindMounts(
 ): Promise<MountPlan> {
   const mounts = [...bindsOf(loaded), ...externalMounts(loaded)]
   if (loaded.stack.dialect !== 'compose' || mounts.length === 0) {
-    return { loaded, notices: [], uploads: new Map() }
+    return { loaded, notices: [], uploads: new Map(), dataFolders: [] }
   }
   const services = await api.services(filterQuery(stackFilters(name)))
   const filters = { service: services.map(({ ID }) => ID), 'desired-state': ['running'] }
   const tasks = services.length === 0 ? [] : await api.tasks(filterQuery(filters))
   const { Volumes: volumes, Warnings: silences } = await api.client.request('GET /skein/volumes')
-  const draft = new StackDraft(loaded, name, { services, tasks, volumes, silences })
+  // Deployments are recorded once every node has 0.5.0.
+  const hasOldNodes = !(await fetchHistory(api.client, name)).Recorded
+  const draft = new StackDraft(loaded, name, { services, tasks, volumes, silences, hasOldNodes })
   if (api.client instanceof RecordingClient) api.client.localSources = draft.sources
   return await replaceBinds(draft, pathSurvey(api))
 }
@@ -50,7 +54,8 @@ export async function replaceBinds(draft: StackDraft, survey: PathSurvey): Promi
   await planLocalBinds(draft, local)
   await planHostBinds(draft, host, survey)
   if (draft.problems.length > 0) throw deploymentError(draft.problems)
-  return { loaded: draft.result(), notices: [...draft.notices], uploads: draft.uploads }
+  const { notices, uploads, dataFolders } = draft
+  return { loaded: draft.result(), notices: [...notices], uploads, dataFolders }
 }
 
 function deploymentError(problems: readonly string[]): SwarmError {

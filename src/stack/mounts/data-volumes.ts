@@ -1,11 +1,17 @@
 /** Turns a writable local folder or file into a volume that is filled once. */
-import { nameList, shellWord } from '../../base/wording.ts'
+import { nameList } from '../../base/wording.ts'
 import { at } from '../../base/assert.ts'
-import { FILES_LABEL, SUBPATH_LABEL, UPLOAD, archiveOf } from '../../store/specs/compose-mounts.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
+import { FILES_LABEL, OWNER_LABEL, SUBPATH_LABEL } from '../../store/specs/compose-mounts.ts'
+import { UPLOAD, archiveOf, projectOwnerOf } from '../../store/specs/compose-mounts.ts'
 import { hasSchedule } from '../../store/specs/job-schedule.ts'
 import { FILE_NAME, SIZE_LIMIT_TEXT, filesOf, packParts, type Content } from './archives.ts'
 import { localPathBelow, volumeName, type LocalBind, type Source } from './local-sources.ts'
+import { reportOmissions } from './omissions.ts'
 import type { StackDraft } from './stack-draft.ts'
+
+/** A user namespace normally has no higher IDs. */
+const MAPPED_ID_MAX = 65_535
 
 interface DataVolume {
   readonly root: Source
@@ -18,20 +24,30 @@ interface DataVolume {
 interface Fill {
   readonly archive: string
   readonly parts: readonly (Buffer | undefined)[]
+  /** The value of {@link OWNER_LABEL}, if the volume is new and needs one. */
+  readonly owner?: string | undefined
 }
 
 export async function planDataVolume(draft: StackDraft, volume: DataVolume): Promise<void> {
-  const { root, users } = volume
+  const { root, content, users } = volume
   const name = volumeName(draft, root)
-  const { archive, parts } = await planFill(draft, name, volume)
+  const { archive, parts, owner } = await planFill(draft, name, volume)
   draft.addVolume(name)
   draft.sources.set(name, root)
+  const locations = draft.locationsOf(name).filter(({ Role, Presence }) => {
+    return (Role === 'live' || Role === 'standalone') && Presence !== 'missing'
+  })
+  draft.dataFolders.push({ label: root.label, content, locations })
   for (const bind of users) {
     if (draft.locationsOf(name).length === 0) checkEarlierBind(draft, bind)
     const inner = root.isFile ? FILE_NAME : (localPathBelow(bind.path, root.path) ?? '')
     const subpath = inner === '' || bind.isFile ? inner : `${inner}/`
     const { target = '', read_only = false } = bind.mount
-    const labels = { [FILES_LABEL]: archive, ...(subpath !== '' && { [SUBPATH_LABEL]: subpath }) }
+    const labels = withoutUndefined({
+      [FILES_LABEL]: archive,
+      [SUBPATH_LABEL]: subpath || undefined,
+      [OWNER_LABEL]: owner ?? deployedOwner(draft, bind, name),
+    })
     const options = { nocopy: true, labels }
     draft.replace(bind, { type: 'volume', source: name, target, read_only, volume: options })
     draft.addArchive(bind.service, name, parts)
@@ -42,6 +58,35 @@ export async function planDataVolume(draft: StackDraft, volume: DataVolume): Pro
     if (draft.hasOneTask(service)) continue
     draft.notices.add(`${root.label}: each node that runs ${service} has a separate volume.`)
   }
+}
+
+/** A service that is added later must not take the files from their owner. */
+function deployedOwner(
+  draft: StackDraft,
+  { service }: LocalBind,
+  name: string,
+): string | undefined {
+  const old = draft.deployed(service)?.ContainerSpec.Mounts?.find(({ Source }) => Source === name)
+  return old && projectOwnerOf(old)
+}
+
+/**
+ * Lets a container's user write to the files of the project's owner. If a node could not find them
+ * by their ID, they are sent as root's.
+ */
+function planOwner(
+  draft: StackDraft,
+  { content, users }: DataVolume,
+): { readonly rootAlias?: number; readonly owner?: string } {
+  const { access, directory } = draft.loaded
+  const uid = access.projectOwner?.(directory) ?? 0
+  const { gid = 0 } = filesOf(content).find(() => true)?.inode ?? {}
+  if (uid === 0) return {}
+  if (draft.swarm.hasOldNodes || Math.max(uid, gid) > MAPPED_ID_MAX) return { rootAlias: uid }
+  const runsAsOwner = users.some(({ service, mount }) => {
+    return !mount.read_only && draft.service(service).user?.split(':')[0] === String(uid)
+  })
+  return runsAsOwner ? {} : { owner: String(uid) }
 }
 
 /** `stack deploy` mounts a relative source from the node, where the service's data still is. */
@@ -60,7 +105,9 @@ export function checkEarlierBind(draft: StackDraft, bind: LocalBind): void {
 }
 
 async function planFill(draft: StackDraft, name: string, volume: DataVolume): Promise<Fill> {
-  const { root, content, users } = volume
+  const { root, users } = volume
+  const { rootAlias, owner } = planOwner(draft, volume)
+  const content = { ...volume.content, isData: true, rootAlias }
   const isSingle = users.every(({ service }) => draft.hasOneTask(service))
   const locations = draft.locationsOf(name)
   const deployed = draft.swarm.services
@@ -72,8 +119,9 @@ async function planFill(draft: StackDraft, name: string, volume: DataVolume): Pr
     if (archive === UPLOAD && !isSingle) draft.uploads.set(name, content)
     return { archive, parts: Array.from({ length: draft.deployedParts(name) }, () => undefined) }
   }
+  reportOmissions(draft, root, content)
   const parts = await packParts(content)
-  if (parts !== undefined) return { archive: name, parts }
+  if (parts !== undefined) return { archive: name, parts, owner }
   const startsNow = users.some(({ service }) => {
     const { labels, replicas } = draft.service(service).deploy ?? {}
     return replicas !== 0 && !hasSchedule(labels)
@@ -86,10 +134,10 @@ async function planFill(draft: StackDraft, name: string, volume: DataVolume): Pr
         'with one replica; use a named volume, and fill it with skein volume restore',
     )
   }
-  return { archive: UPLOAD, parts: [] }
+  return { archive: UPLOAD, parts: [], owner }
 }
 
-function describe(draft: StackDraft, name: string, { root, content, users }: DataVolume): string {
+function describe(draft: StackDraft, name: string, { root, content }: DataVolume): string {
   const noun = root.isFile ? 'file' : 'folder'
   const hasContent = filesOf(content).some((file) =>
     root.isFile ? file.sizeBytes > 0 : file.name !== '.',
@@ -106,16 +154,5 @@ function describe(draft: StackDraft, name: string, { root, content, users }: Dat
       'Otherwise, see: skein status'
     )
   }
-  const kept = `volume ${name} on ${nodes} keeps its data and is not changed.`
-  const writer = users.find((user) => !user.mount.read_only)
-  if (!hasContent || writer === undefined) return kept
-  const { service, mount, label, isFile } = writer
-  const task = `${draft.fullName(service)}.1`
-  const command = isFile
-    ? `skein exec -i ${task} tee ${shellWord(mount.target ?? '')} < ${shellWord(label)}`
-    : `skein cp ${shellWord(`${label}/FILE`)} ${shellWord(`${task}:${mount.target}`)}`
-  return (
-    `${kept} Local edits are not sent. If the service only reads it, add :ro to deploy them. ` +
-    `To overwrite a file: ${command}`
-  )
+  return `volume ${name} on ${nodes} keeps its data.`
 }

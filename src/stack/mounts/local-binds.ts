@@ -4,15 +4,18 @@ import { at } from '../../base/assert.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import type { TarMember } from '../../formats/tar/tar-writer.ts'
 import { FILES_LABEL, SUBPATH_LABEL, pathBelow } from '../../store/specs/compose-mounts.ts'
-import { FILE_NAME, SIZE_LIMIT_TEXT, filesOf, packParts, type Content } from './archives.ts'
+import { FILE_NAME, SIZE_LIMIT_TEXT, packParts, type Content } from './archives.ts'
 import { checkEarlierBind, planDataVolume } from './data-volumes.ts'
 import { contentOf, examine, findRoots, localPathBelow } from './local-sources.ts'
 import { rootOf, rootsInside, volumeName, type LocalBind, type Source } from './local-sources.ts'
+import { reportOmissions } from './omissions.ts'
+import { unifyPaths } from './same-folders.ts'
 import type { Bind, StackDraft } from './stack-draft.ts'
 
 export async function planLocalBinds(draft: StackDraft, declared: readonly Bind[]): Promise<void> {
-  const own: LocalBind[] = []
-  for (const bind of declared) await attempt(draft, bind, () => own.push(examine(draft, bind)))
+  const examined: LocalBind[] = []
+  for (const bind of declared) await attempt(draft, bind, () => examined.push(examine(draft, bind)))
+  const own = unifyPaths(draft, examined)
   const roots = findRoots(draft, own)
   const binds = [...own, ...own.flatMap((bind) => mountInnerRoots(draft, bind, roots))]
   for (const users of Map.groupBy(binds, (bind) => (rootOf(bind, roots) ?? bind).path).values()) {
@@ -21,10 +24,7 @@ export async function planLocalBinds(draft: StackDraft, declared: readonly Bind[
     const content = contentOf(draft, root ?? first, roots)
     for (const bind of users) checkMissing(draft, bind, root)
     await attempt(draft, first, () => {
-      const isFilled = root && draft.locationsOf(volumeName(draft, root)).length > 0
-      if (!isFilled) checkLinks(draft, root ?? first, content)
-      if (root !== undefined)
-        return planDataVolume(draft, { root, content: { ...content, keepsTimes: true }, users })
+      if (root !== undefined) return planDataVolume(draft, { root, content, users })
       const folder = roots.find(({ path }) => localPathBelow(first.path, path) !== undefined)
       if (folder !== undefined) {
         draft.notices.add(
@@ -116,6 +116,7 @@ async function planCopy(
         'a volume once',
     )
   }
+  reportOmissions(draft, first, content)
   const archive = draft.objectName(exists ? 'copy' : 'empty', label)
   draft.sources.set(archive, first)
   const labels = { [FILES_LABEL]: archive, ...(isFile && { [SUBPATH_LABEL]: FILE_NAME }) }
@@ -137,12 +138,4 @@ async function planCopy(
     ? ''
     : ' If the service writes to it, add :rw to keep it in a volume.'
   draft.notices.add(`${label}: ${result}.${advice}`)
-}
-
-function checkLinks(draft: StackDraft, { label }: Source, content: Content): void {
-  const link = filesOf(content).find(({ name, linkPath }) => {
-    return linkPath.startsWith('/') || posix.join(name, '..', linkPath).startsWith('../')
-  })
-  if (link === undefined) return
-  draft.notices.add(`${label}: the link ${link.name} leaves the folder, so its target is not sent.`)
 }

@@ -29,7 +29,7 @@ export function volumeName(draft: StackDraft, { label, isFile }: Source): string
   return draft.objectName(isFile ? 'file' : 'folder', label)
 }
 
-function hasVolume(draft: StackDraft, source: Source): boolean {
+export function hasVolume(draft: StackDraft, source: Source): boolean {
   return draft.locationsOf(volumeName(draft, source)).length > 0
 }
 
@@ -45,31 +45,34 @@ function locate({ loaded }: StackDraft, { mount }: Bind): Omit<Source, 'isFile'>
   return { path, label }
 }
 
+/** Whether the deployed service has a read-only copy at this mount's target. */
+export function wasSent(draft: StackDraft, { service, mount }: Bind): boolean {
+  const { Mounts: mounts = [] } = draft.deployed(service)?.ContainerSpec ?? {}
+  return mounts.some((old) => old.Target === mount.target && !old.Source)
+}
+
 /** @throws INVALID_ARGUMENT */
 export function examine(draft: StackDraft, bind: Bind): LocalBind {
   const { access } = draft.loaded
-  const { read_only: isReadOnly, target } = bind.mount
+  const { read_only: isReadOnly } = bind.mount
   const { path, label } = locate(draft, bind)
   const info = access.describe?.(path, { followsLink: true })
   const wasDataFile = hasVolume(draft, { path, label, isFile: true })
   const isFile = info === undefined ? wasDataFile : info.type !== 'directory'
   // A configuration file that has been emptied is still configuration.
-  const wasSent = draft
-    .deployed(bind.service)
-    ?.ContainerSpec.Mounts?.some((old) => old.Target === target && !old.Source)
-  const isPlaceholder = info?.sizeBytes === 0 && wasSent !== true
+  const isPlaceholder = info?.sizeBytes === 0 && !wasSent(draft, bind)
   const mayBeData =
     !isFile || wasDataFile || isReadOnly === false || isPlaceholder || DATA_FILE.test(label)
   return { ...bind, path, label, isFile, exists: info !== undefined, mayBeData }
 }
 
-function toLabel(path: string): string {
+export function toLabel(path: string): string {
   const normal = posix.normalize(path).replace(/\/$/, '')
   return /^(?:~|\.\.?)(?:\/|$)/.test(normal) ? normal : `./${normal}`
 }
 
 /** Returns the source and the folders that contain it, innermost first. */
-function withParents(source: Source): Source[] {
+export function withParents(source: Source): Source[] {
   const path = dirname(source.path)
   if (path === source.path || source.label === '~') return [source]
   return [source, ...withParents({ path, label: toLabel(`${source.label}/..`), isFile: false })]

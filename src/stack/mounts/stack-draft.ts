@@ -25,6 +25,13 @@ export interface Bind {
   readonly mount: Mount
 }
 
+export interface DataFolder {
+  readonly label: string
+  readonly content: Content
+  /** The volumes that hold the data. There are none before the first deployment. */
+  readonly locations: readonly ListedVolumeJson[]
+}
+
 export interface SwarmFacts {
   /** The stack's services. */
   readonly services: readonly ServiceJson[]
@@ -33,6 +40,8 @@ export interface SwarmFacts {
   readonly volumes: readonly ListedVolumeJson[]
   /** One sentence for each node that did not list its volumes. */
   readonly silences?: readonly string[]
+  /** Whether some nodes may still run 0.4.0. */
+  readonly hasOldNodes?: boolean
 }
 
 export function bindsOf({ stack }: LoadedStack): Bind[] {
@@ -52,6 +61,7 @@ export class StackDraft {
   readonly uploads = new Map<string, Content>()
   /** The local source of each archive and volume, by its name. */
   readonly sources = new Map<string, LocalSource>()
+  readonly dataFolders: DataFolder[] = []
   readonly #name: string
   readonly #services: Record<string, Service>
   readonly #volumes: Record<string, { readonly name: string }> = {}

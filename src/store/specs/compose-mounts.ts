@@ -17,6 +17,9 @@ export const FILES_LABEL = 'skein.files'
  */
 export const SUBPATH_LABEL = 'skein.files.subpath'
 
+/** The ID of a user whose files, like root's, are given to the container's user. */
+export const OWNER_LABEL = 'skein.files.owner'
+
 /** The files are too large for secrets, so the client uploads them to the task's node. */
 export const UPLOAD = 'upload'
 
@@ -47,6 +50,15 @@ export function archiveOf(mount: MountSpec): string | undefined {
 
 export function deployedSubpathOf(mount: MountSpec): string | undefined {
   return archiveOf(mount) === undefined ? undefined : labelOf(mount, SUBPATH_LABEL)
+}
+
+export function projectOwnerOf(mount: MountSpec): string | undefined {
+  return labelOf(mount, OWNER_LABEL)
+}
+
+/** Such a file never gets another owner, because it would then run with that user's rights. */
+export function isSetIdProgram(isFile: boolean, mode: number): boolean {
+  return isFile && (mode & 0o6000) !== 0
 }
 
 export function anchoredPathOf(mount: MountSpec): string | undefined {

@@ -105,7 +105,31 @@ export interface VolumeFiles {
     tar: AsyncIterable<Uint8Array>,
     options?: { readonly mustBeNew: boolean },
   ): Promise<readonly string[]>
+  /** Compares or replaces single files. @throws NOT_FOUND, FAILED_PRECONDITION */
+  edit(name: string, edits: readonly FileEdit[]): Promise<EditState[]>
 }
+
+/** A client's version of a file in a volume. */
+export interface FileEdit {
+  /** The path in the volume, with one character for each byte. */
+  readonly Path: string
+  readonly Mode: number
+  readonly SizeBytes: number
+  readonly ModifiedSeconds: number
+  /** SHA-256 in hexadecimal. Without it, the times are compared. */
+  readonly Digest?: string | undefined
+  /** In Base64. Without it, the file is only compared. */
+  readonly Content?: string | undefined
+  /** Whether to replace the file even if a container has changed or deleted it. */
+  readonly Overwrite?: boolean | undefined
+}
+
+/**
+ * - `edited`: only the client has changed the file.
+ * - `outdated`: only a container has changed or deleted it.
+ * - `disputed`: both may have changed it.
+ */
+export type EditState = 'unchanged' | 'edited' | 'outdated' | 'disputed' | 'sent'
 
 /** Each option, with the other options that it requires. */
 const OPTION_DEPENDENCIES: Readonly<Record<string, readonly string[]>> = {

@@ -36,6 +36,11 @@ const FLAGS: readonly Flag[] = [
     help: 'How long sites accept the bundle, such as 90d or 2y (default 1y)',
   },
   {
+    name: 'include-vcs',
+    kind: 'boolean',
+    help: 'Pack version-control data, such as .git, in mounted folders',
+  },
+  {
     name: 'merge',
     kind: 'list',
     value: 'path',
@@ -182,6 +187,7 @@ function readTemplate(
     dialect: isCompose ? 'compose' : undefined,
     chooseName,
     notSecret,
+    includesVcs: args.flag('include-vcs'),
   })
   const fixed = packed.template.fixed.map(
     ({ name, value }) =>

@@ -30,6 +30,8 @@ export interface TemplateOptions {
   readonly chooseName: (projectName: string | undefined) => string
   /** The settings, secrets and files whose findings in `clear-text.ts` the user has dismissed. */
   readonly notSecret: readonly string[]
+  /** Whether to pack the version-control data in mounted folders. */
+  readonly includesVcs?: boolean
 }
 
 export interface PackedTemplate {
@@ -53,7 +55,7 @@ function pack(paths: readonly string[], options: TemplateOptions): PackedTemplat
   const directory = dirname(resolve(paths[0] ?? '-'))
   const stackFiles = paths.map((path) => (path === '-' ? STDIN_NAME : relative(directory, path)))
   const creator = creatorVariables(join(directory, '.env'), options.environment)
-  const files = new RecordingFiles(directory)
+  const files = new RecordingFiles(directory, options)
   const survey = new VariableSurvey(creator)
   const { dialect } = options
   const project = dialect && { COMPOSE_PROJECT_NAME: creator['COMPOSE_PROJECT_NAME'] }
@@ -91,7 +93,7 @@ function pack(paths: readonly string[], options: TemplateOptions): PackedTemplat
   const needs = siteNeeds(loaded, name, open)
   const template = {
     ...(dialect && { dialect }),
-    ...(files.mounted.length > 0 && { mounted: files.mounted }),
+    ...files.mountFields(),
     stackFiles,
     files: [...files.read].map(([file, bytes]) => ({ name: file, data: bytes.toString('base64') })),
     fixed: [...fixedNames].map((variable) => ({

@@ -115,6 +115,7 @@ class SiteLoader {
     }
     // A name without a value takes the variable's value, which may have quotes or several lines.
     const dotEnv = Object.keys(this.#site.variables).join('\n')
+    const { links = [], owner } = this.#template
     const mounted = Map.groupBy(this.#template.mounted ?? [], ({ name }) => name)
     return {
       describe(path, { followsLink }) {
@@ -122,6 +123,9 @@ class SiteLoader {
         if (entry !== undefined) return entry.info
         throw fileError(path, 'this path is not in the bundle; use an absolute path on the node')
       },
+      resolveLinks: (path) =>
+        loaderPath(links.find(({ name }) => name === fileName(path))?.target ?? fileName(path)),
+      projectOwner: () => owner,
       workingDirectory: () => STACK_DIRECTORY,
       kindOf: (path) => (isDotEnv(path) || files.has(fileName(path)) ? 'file' : undefined),
       readText: (path) => (isDotEnv(path) ? dotEnv : decodeSource(readBytes(path), path)),

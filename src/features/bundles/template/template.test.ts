@@ -275,14 +275,27 @@ test('a Compose project keeps its dialect and its name at a site', (t) => {
   t.like(loaded.stack, { dialect: 'compose', services: { web: { hostname: 'shop' } } })
 })
 
-function packMount(t: ExecutionContext, mount: string, files: Files = {}) {
+function packMount(t: ExecutionContext, mount: string, files: Files = {}, includesVcs = false) {
   const stack = `services: { web: { image: "web:1", volumes: ["${mount}"] } }`
   const directory = directoryWith(t, { 'c.yml': stack, 'site/a/page': 'text', ...files })
   symlinkSync('a/page', join(directory, 'site/link'))
-  const options = { environment: {}, notSecret: [], chooseName: () => 'shop' }
-  const { template } = packTemplate([join(directory, 'c.yml')], { ...options, dialect: 'compose' })
-  return { directory, template: templateSchema.parse(template) }
+  // A Mac refuses names that are not UTF-8.
+  if (process.platform === 'linux')
+    writeFileSync(Buffer.from(join(directory, 'site/caf\xe9'), 'latin1'), 'text')
+  const options = { environment: {}, notSecret: [], chooseName: () => 'shop', includesVcs }
+  const packed = packTemplate([join(directory, 'c.yml')], { ...options, dialect: 'compose' })
+  const template = templateSchema.parse(JSON.parse(JSON.stringify(packed.template)))
+  return { directory, template, text: packed.notices.join('\n') }
 }
+
+test('version-control data is packed only on request', (t) => {
+  const files = { 'site/a/.git/HEAD': 'main' }
+  const { template, text } = packMount(t, './site:/site:ro', files)
+  t.notRegex(JSON.stringify(template), /\.git/)
+  t.regex(text, /left out: site\/a\/\.git\. To pack it, add --include-vcs/)
+  t.regex(JSON.stringify(packMount(t, './site:/site:ro', files, true).template), /\.git\/HEAD/)
+  t.regex(JSON.stringify(packMount(t, './site/a/.git:/git:ro', files).template), /\.git\/HEAD/)
+})
 
 test('a site gets the same archive of a relative mount as skein deploy sends', async (t) => {
   const { directory, template } = packMount(t, '${PWD}/site/:/site:ro')

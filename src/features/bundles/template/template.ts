@@ -20,12 +20,17 @@ const secretSchema = z.object({
   variables: z.array(z.string()),
 })
 
+const id = z.int().nonnegative()
+
 const fileInfoSchema = z.object({
   type: z.enum(['file', 'directory', 'symlink', 'special']),
   mode: z.int().nonnegative(),
   sizeBytes: z.int().nonnegative(),
   linkPath: z.string(),
   names: z.array(z.string().regex(/^(?!\.\.?$)[^/]+$/)).readonly(),
+  inode: z
+    .object({ uid: id, gid: id, specialBits: id.max(0o7000), id: z.string().optional() })
+    .optional(),
 })
 
 export const templateSchema = z.object({
@@ -40,6 +45,10 @@ export const templateSchema = z.object({
       z.object({ name: z.string(), followsLink: z.boolean(), info: fileInfoSchema.optional() }),
     )
     .optional(),
+  /** The sources that lead through symbolic links, and where they end. */
+  links: z.array(z.object({ name: z.string(), target: z.string() })).optional(),
+  /** The user ID of the owner of the project's directory. */
+  owner: id.optional(),
   /** The variables that chose the images and files. The value is null if it was unset. */
   fixed: z.array(z.object({ name: z.string(), value: z.string().nullable() })),
   variables: z.array(variableSchema),
