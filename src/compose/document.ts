@@ -3,8 +3,9 @@
  * merge keys (`<<`) are resolved. `!reset` and `!override` discard values from earlier files, and
  * `cleared` lists their paths. Source: compose-spec `13-merge.md`, yaml.org/type/merge.
  */
-import { Lexer, LineCounter, isAlias, isMap, isScalar, isSeq, parseDocument, visit } from 'yaml'
+import { Lexer, LineCounter, isAlias, isMap, isScalar, isSeq, parseAllDocuments, visit } from 'yaml'
 import type { Alias, Document, Node, ParsedNode, Scalar as YamlScalar, YAMLMap } from 'yaml'
+import { indentContinuations } from './continuation-lines.ts'
 import { fileError, formatPath, sourceError, type Path, type SourceLocation } from './errors.ts'
 import { parsePlainScalar, type Scalar } from './scalar.ts'
 
@@ -17,6 +18,8 @@ export interface Leaf extends Scalar {
   readonly line: number
   /** The original text, if it differs from the parsed form (for example, `0440`). */
   readonly source?: string
+  /** Set for an unquoted value that the parser of Compose reads in a way of its own. */
+  readonly isAmbiguous?: true
 }
 
 interface List {
@@ -32,7 +35,7 @@ interface Mapping {
   readonly entries: ReadonlyMap<string, Tree>
 }
 
-/** A parsed file. */
+/** A parsed file, or one of its documents. */
 export interface Source {
   readonly file: string
   readonly tree: Mapping
@@ -53,14 +56,19 @@ export const NO_BREAK_SPACE = /[\u00A0\u2007\u202F\u3000]/
 /** A value such as `[::1]:80`, which YAML takes for a list. */
 const UNQUOTED_IPV6 = /(?:^|[\s,[])\[[\da-f]*:[\da-f]*:[\da-f:/]*\][:/]\d/i
 
+const DATE = /^\d{4}-(?:0?[1-9]|1[0-2])-[0-3]?\d(?:$|[Tt ] *\d\d?:\d\d?:\d)/
+const SPECIAL_WORD = /^(?:<<|-0|[-+]?\.inf|\.nan)$/i
+
 const MERGE_KEY = '<<'
 
-/** The parts of error messages that depend on the kind of file. */
+/** The rules and parts of error messages that depend on the kind of file. */
 export interface FileKind {
   /** The keys that the file should start with. */
   readonly expected: string
   /** What to do instead of putting several documents in one file. */
   readonly severalDocuments: string
+  /** Whether a `|` or `>` block lacks its last line break if the file does, as in Go's parser. */
+  readonly endsAsWritten?: boolean
 }
 
 const STACK_FILE: FileKind = {
@@ -68,29 +76,65 @@ const STACK_FILE: FileKind = {
   severalDocuments: 'use separate files, each with its own -c',
 }
 
-/** @throws INVALID_ARGUMENT with file and line */
+const COMPOSE_FILE: FileKind = { ...STACK_FILE, endsAsWritten: true }
+
+/** Parses a file that must have exactly one document. @throws INVALID_ARGUMENT */
 export function parseSource(text: string, file: string, kind: FileKind = STACK_FILE): Source {
+  const [first, second] = parseSources(text, file, kind)
+  if (first === undefined) throw emptyFileError(file, kind)
+  if (second === undefined) return first
+  const message = `a second YAML document starts here ("---"): ${kind.severalDocuments}`
+  throw sourceError({ file, line: second.line }, message)
+}
+
+export function emptyFileError(file: string, kind: FileKind = STACK_FILE): Error {
+  return sourceError({ file, line: 1 }, `the file is empty: expected ${kind.expected}`)
+}
+
+/** Parses the documents of a file, apart from empty ones. @throws INVALID_ARGUMENT */
+export function parseSources(
+  text: string,
+  file: string,
+  kind: FileKind = COMPOSE_FILE,
+): (Source & { readonly line: number })[] {
   if (hasTooManyValues(text)) throw fileError(file, TOO_MANY_VALUES)
   const lines = new LineCounter()
-  const document = parseDocument(text, {
+  const indented = indentContinuations(text)
+  const documents = parseAllDocuments(indented, {
     schema: 'failsafe',
     lineCounter: lines,
     uniqueKeys: false,
     logLevel: 'error',
     prettyErrors: false,
   })
-  const reader = new Reader(document, file, lines)
-  const [error] = document.errors
-  if (error !== undefined) {
-    const location = reader.locationAt(error.pos[0])
-    const line = text.split('\n')[location.line - 1] ?? ''
-    throw sourceError(location, syntaxMessage(error.code, error.message, line, kind))
-  }
-  const tree = reader.read(document.contents, [])
-  if (tree?.kind === 'mapping') return { file, tree, cleared: reader.cleared }
-  const isEmpty = tree === undefined || (tree.kind === 'leaf' && tree.text === null)
-  const found = isEmpty ? 'is empty' : 'does not contain a mapping'
-  throw sourceError({ file, line: tree?.line ?? 1 }, `the file ${found}: expected ${kind.expected}`)
+  const reader = new Reader(file, lines)
+  return documents.flatMap((document) => {
+    // Go's parser does not require a space between a closing quote or bracket and a comment.
+    const error = document.errors.find(({ message }) => !message.startsWith('Comments must be'))
+    if (error !== undefined) {
+      const location = reader.locationAt(error.pos[0])
+      const line = text.split('\n')[location.line - 1] ?? ''
+      throw sourceError(location, syntaxMessage(error.code, error.message, line))
+    }
+    if (kind.endsAsWritten === true) trimLastBlock(document, indented)
+    const { tree, cleared } = reader.readDocument(document)
+    const { line } = reader.locationAt(document.range[0])
+    if (tree?.kind === 'mapping') return { file, line, tree, cleared }
+    if (tree === undefined || (tree.kind === 'leaf' && tree.text === null)) return []
+    const message = `the file does not contain a mapping: expected ${kind.expected}`
+    throw sourceError({ file, line: tree.line }, message)
+  })
+}
+
+function trimLastBlock(document: Document.Parsed, text: string): void {
+  const lastLine = text.slice(text.lastIndexOf('\n') + 1)
+  if (/^ *$/.test(lastLine)) return
+  visit(document, {
+    Scalar(_key, node) {
+      if (node.type?.startsWith('BLOCK') !== true || node.range?.[1] !== text.length) return
+      node.value = String(node.value).replace(/\n$/, '')
+    },
+  })
 }
 
 /**
@@ -110,32 +154,33 @@ function hasTooManyValues(text: string): boolean {
 }
 
 /** Rewords a YAML syntax error, with advice for the most common mistakes. */
-function syntaxMessage(code: string, message: string, line: string, kind: FileKind): string {
+function syntaxMessage(code: string, message: string, line: string): string {
   if (line.startsWith('```')) return 'this line is a Markdown code fence: remove it'
   if (NO_BREAK_SPACE.test(line)) {
     return 'this line contains a non-breaking space, perhaps copied from a web page: retype it'
   }
   if (UNQUOTED_IPV6.test(line)) return 'an IPv6 address in brackets must be in quotes'
   if (code === 'TAB_AS_INDENT') return 'a tab is used for indentation: use spaces'
-  if (code === 'MULTIPLE_DOCS') {
-    return `a second YAML document starts here ("---"): ${kind.severalDocuments}`
-  }
   const text = message.charAt(0).toLowerCase() + message.slice(1)
   return `invalid YAML: ${text}`
 }
 
-/** Turns the nodes of one document into a tree. */
+/** Turns the nodes of a file's documents into trees. */
 class Reader {
   readonly #file: string
   readonly #lines: LineCounter
-  readonly cleared: Path[] = []
+  #cleared: Path[] = []
   #count = 0
   /** The targets of all aliases. The library would scan the whole document for each one. */
   readonly #targets = new Map<Node, Node | undefined>()
 
-  constructor(document: Document.Parsed, file: string, lines: LineCounter) {
+  constructor(file: string, lines: LineCounter) {
     this.#file = file
     this.#lines = lines
+  }
+
+  readDocument(document: Document.Parsed): { tree: Tree | undefined; cleared: readonly Path[] } {
+    this.#cleared = []
     const anchors = new Map<string, Node>()
     visit(document, {
       Node: (_key, node) => {
@@ -143,6 +188,7 @@ class Reader {
         else if (node.anchor !== undefined) anchors.set(node.anchor, node)
       },
     })
+    return { tree: this.read(document.contents, []), cleared: this.#cleared }
   }
 
   locationAt(offset: number): SourceLocation {
@@ -164,7 +210,7 @@ class Reader {
           `${node.tag} can be used only on mapping values, not inside a list`,
         )
       }
-      this.cleared.push(path)
+      this.#cleared.push(path)
       if (node.tag === '!reset') return undefined
     }
     if (isMap(node)) return this.#readMapping(node, path, location)
@@ -240,7 +286,11 @@ function toScalar(node: YamlScalar, location: SourceLocation): Omit<Leaf, 'kind'
   if (isText && !/(?:^!!|:)(?:int|float|bool)$/.test(node.tag ?? '')) return { value: text, text }
   const scalar = parsePlainScalar(text)
   const isChanged = typeof scalar.value === 'number' && scalar.text !== text
-  return isChanged ? { ...scalar, source: text } : scalar
+  const isAmbiguous =
+    DATE.test(text) ||
+    SPECIAL_WORD.test(text) ||
+    (scalar.text !== text && node.tag?.startsWith('!'))
+  return { ...scalar, ...(isChanged && { source: text }), ...(isAmbiguous && { isAmbiguous }) }
 }
 
 /** Returns the line of the value at a path, or of its nearest existing ancestor. */

@@ -2,12 +2,17 @@
  * Assembles a service's environment after all files have been merged, so that `environment` takes
  * precedence over `env_file` whichever stack file each comes from.
  */
+import { ownValue } from '../base/reserved-key.ts'
 import { PathError } from './errors.ts'
 import type { FileAccess } from './file-access.ts'
-import type { Service, Dialect } from './schema.ts'
+import type { Variables } from './interpolate.ts'
+import type { Dialect, Service, StackFile } from './schema.ts'
+import type { EnvironmentFile } from './service-schema.ts'
 import { absolutePath, mapValues, type PathScope } from './specs/resolve-content.ts'
 import type { Expansion } from './stack-source.ts'
 import { parseComposeEnvFile, parseEnvFile, type EnvFileEntry } from './variable-files.ts'
+
+type Environment = NonNullable<Service['environment']>
 
 interface Scope extends PathScope {
   readonly dialect: Dialect
@@ -36,7 +41,7 @@ export function withEnvironment(service: Service, name: string, scope: Scope): S
   const { environment: declared = {} } = service
   const environment = {
     ...readFiles(service, name, 'env_file', scope),
-    ...mapValues(declared, (value, variable) => value ?? scope.variables[variable] ?? null),
+    ...passed(declared, scope.variables),
   }
   if (scope.dialect === 'compose') {
     const labels = { ...readFiles(service, name, 'label_file', scope), ...service.labels }
@@ -52,6 +57,19 @@ export function withEnvironment(service: Service, name: string, scope: Scope): S
   return Object.keys(environment).length === 0 ? service : { ...service, environment }
 }
 
+/** In Compose, an included file's variables fill in `environment`, but do not reach `env_file`. */
+export function withPassedValues(content: StackFile, variables: Variables): StackFile {
+  const services = mapValues(content.services ?? {}, (service) => {
+    const { environment } = service
+    return environment ? { ...service, environment: passed(environment, variables) } : service
+  })
+  return { ...content, services }
+}
+
+function passed(environment: Environment, variables: Variables): Environment {
+  return mapValues(environment, (value, name) => value ?? variables[name] ?? null)
+}
+
 /** Reads a service's files of variables or labels. Later files override earlier ones. */
 function readFiles(
   service: Service,
@@ -61,28 +79,48 @@ function readFiles(
 ): Record<string, string> {
   const { [key]: files = [], environment: declared = {} } = service
   const found = new Map<string, string>()
-  for (const entry of files) {
-    const { path = '', required, format } = typeof entry === 'string' ? { path: entry } : entry
-    const file = absolutePath(path, scope)
+  // In Compose, a reference in a file of labels sees only labels, and prefers an earlier file's.
+  const isLabels = key === 'label_file'
+  const { variables, expand } = isLabels ? { variables: {}, expand: undefined } : scope
+  for (const [file, { required, format }] of listedFiles(files, scope)) {
     if (scope.access.kindOf(file) === undefined) {
       if (required === false) continue
       throw new PathError(['services', name, key], `file not found: ${file}`)
     }
     const text = scope.access.readText(file)
     const syntax = format ?? scope.dialect
-    const outer = { ...scope.variables, ...Object.fromEntries(found) }
+    const earlier = Object.fromEntries(found)
+    const outer = isLabels ? earlier : { ...definedValues(declared), ...variables }
     const entries =
       syntax === 'compose'
-        ? parseComposeEnvFile({ file, text }, outer, scope.notice, scope.expand)
+        ? parseComposeEnvFile({ file, text }, { outer, earlier }, scope.notice, expand)
         : parseEnvFile(text, file)
     const used = entries.filter((item) => !Object.hasOwn(declared, item.name))
     if (syntax === 'swarm') for (const notice of syntaxNotices(file, used)) scope.notice(notice)
     for (const item of entries) {
-      const value = item.value ?? scope.variables[item.name]
+      const value = item.value ?? ownValue(variables, item.name)
       if (value !== undefined) found.set(item.name, value)
     }
   }
   return Object.fromEntries(found)
+}
+
+/** Compose reads a file that is listed twice only at its first position. */
+function listedFiles(
+  files: readonly EnvironmentFile[],
+  scope: Scope,
+): Iterable<readonly [string, Exclude<EnvironmentFile, string>]> {
+  const listed = files.map((entry) => {
+    const options = typeof entry === 'string' ? { path: entry } : entry
+    return [absolutePath(options.path ?? '', scope), options] as const
+  })
+  return scope.dialect === 'compose' ? new Map(listed) : listed
+}
+
+function definedValues(environment: Environment): Variables {
+  return Object.fromEntries(
+    Object.entries(environment).filter((entry): entry is [string, string] => entry[1] !== null),
+  )
 }
 
 /** The notices name the variables but not their values, which may be passwords. */

@@ -4,16 +4,20 @@
  * compose-spec `05-services.md`.
  */
 import { dirname, resolve } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import { ownValue } from '../base/reserved-key.ts'
 import { mergeFiles } from './merge.ts'
-import type { Service } from './schema.ts'
+import type { Service, StackFile } from './schema.ts'
 import { absolutePath, resolvePaths, withAbsolutePaths } from './specs/resolve-content.ts'
 import type { PathScope } from './specs/resolve-content.ts'
 import { errorAtPath, type StackSource } from './stack-source.ts'
 
 interface ServiceReader {
+  /** The services of the files that this one includes, which are already complete. */
+  readonly included: Readonly<Record<string, Service>>
   exists(file: string): boolean
   /** Reads one service from a file. The file's other services need not be valid. */
-  read(file: string, service: string): StackSource
+  read(file: string, service: string): readonly StackSource[]
 }
 
 /** A service, and the file and directory that it comes from. */
@@ -36,7 +40,8 @@ export function extendedServices(
 ): Record<string, Service> {
   const services = Object.keys(source.content.services ?? {}).map((name) => {
     const chain = chainOf({ name, source, scope, isBaseFile: false }, reader)
-    return [name, chain.reduceRight(inherit, {})] as const
+    const service = chain.reduceRight((base, link) => inherit(base, link, reader.included), {})
+    return [name, service] as const
   })
   return Object.fromEntries(services)
 }
@@ -61,24 +66,47 @@ function baseOf(link: Link, reader: ServiceReader): Link | undefined {
   if (reference === undefined) return undefined
   const { service: name = '', file = '' } = reference
   if (name === '') throw errorAt(link, '"service" is required')
-  let base: Link = { ...link, name }
-  if (file !== '') {
-    const path = absolutePath(file, link.scope)
-    if (!reader.exists(path)) throw errorAt(link, `file not found: ${path}`)
-    const scope = { ...link.scope, directory: dirname(path) }
-    base = { name, source: reader.read(path, name), scope, isBaseFile: true }
-  } else if (link.isBaseFile) base = { ...base, source: reader.read(link.source.file, name) }
-  if (serviceOf(base) !== undefined) return base
-  throw errorAt(link, `there is no service "${name}" in ${base.source.file}`)
+  const isOwn = file === '' && !link.isBaseFile
+  const base = isOwn ? { ...link, name } : readBase(link, { name, file }, reader)
+  const isIncluded = isOwn && Object.hasOwn(reader.included, name)
+  if (base !== undefined && (isIncluded || serviceOf(base) !== undefined)) return base
+  const path = file === '' ? link.source.file : absolutePath(file, link.scope)
+  throw errorAt(link, `there is no service "${name}" in ${path}`)
 }
 
-function inherit(base: Service, link: Link): Service {
+function readBase(
+  link: Link,
+  { name, file }: { readonly name: string; readonly file: string },
+  reader: ServiceReader,
+): Link | undefined {
+  const path = file === '' ? link.source.file : absolutePath(file, link.scope)
+  if (!reader.exists(path)) throw errorAt(link, `file not found: ${path}`)
+  const scope = { ...link.scope, directory: dirname(path) }
+  const [base, other] = reader
+    .read(path, name)
+    .map((source) => ({ name, source, scope, isBaseFile: true }))
+    .filter((candidate) => serviceOf(candidate) !== undefined)
+  if (other !== undefined) throw errorAt(link, `several documents in ${path} define "${name}"`)
+  return base
+}
+
+/** A service that an included file defines too has that definition between its base and its own. */
+function inherit(base: Service, link: Link, included: ServiceReader['included']): Service {
   const { extends: _extends, ...declared } = serviceOf(link) ?? {}
   const resolved = resolvePaths({ services: { [link.name]: declared } }, link.scope)
   const own = link.isBaseFile ? withAbsolutePaths(resolved, link.scope) : resolved
   // A tag on the whole service applies to earlier files, not to the service's base.
   const cleared = link.source.cleared.filter((path) => path.length > 2)
-  const { services } = mergeFiles({ services: { [link.name]: base } }, own, cleared)
+  const isReplaced = link.source.cleared.some((path) =>
+    isDeepStrictEqual(path, ['services', link.name].slice(0, path.length)),
+  )
+  const imported = (link.isBaseFile || isReplaced ? undefined : ownValue(included, link.name)) ?? {}
+  const earlier = mergeFiles(
+    { services: { [link.name]: base } },
+    { services: { [link.name]: imported } },
+    [],
+  )
+  const { services } = mergeFiles<StackFile>(earlier, own, cleared)
   return services?.[link.name] ?? {}
 }
 

@@ -6,12 +6,15 @@
  */
 import type { Tree } from './document.ts'
 import { formatPath, sourceError, type Path, type SourceLocation } from './errors.ts'
+import type { Dialect } from './schema.ts'
 
 export type Variables = Readonly<Record<string, string | undefined>>
 
 /** Options for substituting variables in one string. */
 interface SubstitutionOptions {
   readonly variables: Variables
+  /** The default is `swarm`. */
+  readonly dialect?: Dialect | undefined
   /** Called for a variable that is unset and has no default. */
   readonly onMissing: (name: string) => void
   /** If given, it is called for an unset `${NAME:?reason}`, which is otherwise an error. */
@@ -117,7 +120,7 @@ function expandBare(rest: string, options: SubstitutionOptions): Replacement {
 }
 
 function expandBraced(rest: string, options: SubstitutionOptions): Replacement {
-  const end = findClosingBrace(rest)
+  const end = options.dialect === 'compose' ? findComposeBrace(rest) : findClosingBrace(rest)
   const name = NAME.exec(rest.slice(1))?.[0]
   if (end === -1 || name === undefined) {
     const expression = rest.slice(0, end === -1 ? undefined : end + 1)
@@ -142,6 +145,22 @@ function findClosingBrace(text: string): number {
     if (text[index] === '{' && (index === 0 || text[index - 1] === '$')) depth++
   }
   return -1
+}
+
+/**
+ * Compose counts every brace, except one that directly follows an opening brace. If they do not
+ * balance, as in `${A:-{}}`, it takes the last closing brace of the line.
+ */
+function findComposeBrace(text: string): number {
+  let depth = 0
+  let last = -1
+  for (const { 0: token, index } of text.matchAll(/\{.?|\}|\n/g)) {
+    if (token === '\n') break
+    if (token.endsWith('}')) last = index + token.length - 1
+    depth += token === '}' ? -1 : 1
+    if (depth === 0) break
+  }
+  return last
 }
 
 function applyOperator(

@@ -7,13 +7,13 @@ import { dirname, join, resolve } from 'node:path'
 import { invalidArgument } from '../base/errors.ts'
 import { byName } from '../base/wording.ts'
 import { translateStack } from './dialect/translate.ts'
-import { toTypedData } from './document.ts'
-import { withEnvironment } from './environment.ts'
+import { emptyFileError, toTypedData } from './document.ts'
+import { withEnvironment, withPassedValues } from './environment.ts'
 import { extendedServices } from './extends.ts'
 import type { FileAccess } from './file-access.ts'
 import { externalNotices, ignoredOptionNotices } from './ignored.ts'
 import type { Variables } from './interpolate.ts'
-import { mergeFiles } from './merge.ts'
+import { mergeFiles, withoutRepeats } from './merge.ts'
 import {
   absolutePath,
   mapValues,
@@ -22,7 +22,7 @@ import {
 } from './specs/resolve-content.ts'
 import { PathError, type Path } from './errors.ts'
 import type { Dialect, Service, Stack, StackFile } from './schema.ts'
-import { errorAtPath, readStackSource, type Expansion, type StackSource } from './stack-source.ts'
+import { errorAtPath, readStackSources, type Expansion, type StackSource } from './stack-source.ts'
 import { copyVariables, withDotEnv } from './variable-files.ts'
 
 export type { Dialect, Stack }
@@ -73,7 +73,7 @@ const INCLUDE_DEPTH_MAX = 16
 export function loadStack(files: readonly string[], options: LoadOptions): LoadedStack {
   const [first = '-'] = files
   const { access, environment, dialect = 'swarm', skipDotEnv = false } = options
-  const directory = first === '-' ? access.workingDirectory() : dirname(resolve(first))
+  const directory = dirname(resolve(access.workingDirectory(), first))
   const loader = new Loader(options)
   const variables = skipDotEnv
     ? copyVariables(environment)
@@ -159,7 +159,8 @@ class Loader {
   }
 
   #withDotEnv(file: string, outer: Variables): Variables {
-    return withDotEnv({ file, text: this.#options.access.readText(file) }, outer, this.#notice)
+    const { access, dialect } = this.#options
+    return withDotEnv({ file, text: access.readText(file), dialect }, outer, this.#notice)
   }
 
   load(files: readonly string[], scope: FileScope): StackFile {
@@ -167,17 +168,22 @@ class Loader {
     const variables = skipInterpolation ? undefined : scope.variables
     const reading = { access, variables, onNotice: this.#notice, expand, dialect }
     let merged: StackFile = {}
-    for (const path of files) {
-      const source = readStackSource(path, reading)
+    for (const source of files.flatMap((path) => readStackSources(path, reading))) {
       onSource?.(source)
       this.#sources.push(source)
       for (const [name, value] of source.tree.entries) {
         if (name.startsWith('x-')) this.extensions[name] = toTypedData(value)
       }
-      merged = mergeFiles(merged, this.#loadIncludes(source, scope), [])
+      const included = this.#loadIncludes(source, scope)
+      const { services: own = {} } = source.content
+      const others = Object.entries(included.services ?? {}).filter(
+        ([name]) => !Object.hasOwn(own, name),
+      )
+      merged = mergeFiles(merged, { ...included, services: Object.fromEntries(others) }, [])
       const services = extendedServices(source, scope, {
+        included: included.services ?? {},
         exists: (file) => access.kindOf(file) !== undefined,
-        read: (file, service) => readStackSource(file, reading, service),
+        read: (file, service) => readStackSources(file, reading, service),
       })
       for (const name of Object.keys(services)) {
         if (!this.#serviceVariables.has(name)) this.#serviceVariables.set(name, scope.variables)
@@ -185,6 +191,7 @@ class Loader {
       const content = { ...resolvePaths(source.content, scope), services }
       merged = mergeFiles(merged, content, source.cleared)
     }
+    if (this.#sources.length === 0) throw emptyFileError(files[0] ?? '-')
     return merged
   }
 
@@ -203,7 +210,9 @@ class Loader {
           scope.variables,
         ) ?? this.loadVariables(directory, scope.variables)
       const inner = { directory, variables, depth: depth + 1 }
-      return mergeFiles(merged, withAbsolutePaths(this.load(files, inner), inner), [])
+      const content = withAbsolutePaths(this.load(files, inner), inner, '.')
+      const isCompose = this.#options.dialect === 'compose'
+      return mergeFiles(merged, isCompose ? withPassedValues(content, variables) : content, [])
     }, {})
   }
 
@@ -227,8 +236,8 @@ class Loader {
 
   withEnvironments(services: Stack['services'], scope: FileScope): Stack['services'] {
     return mapValues(services, (service, name) => {
-      const variables = this.#serviceVariables.get(name) ?? scope.variables
       const { access, expand, dialect = 'swarm' } = this.#options
+      const variables = (dialect === 'swarm' && this.#serviceVariables.get(name)) || scope.variables
       return withEnvironment(service, name, {
         ...scope,
         access,
@@ -248,7 +257,11 @@ class Loader {
       notice: (path: Path, text: string) => this.#notice(this.errorAt(path, text).message),
     }
     const { access } = this.#options
-    const translated = translateStack(stack, { ...scope, access, declared, report })
+    const services = mapValues(stack.services, withoutRepeats)
+    const translated = translateStack(
+      { ...stack, services },
+      { ...scope, access, declared, report },
+    )
     if (problems.length === 0) return translated
     throw invalidArgument(problems.toSorted(byName).join('\n'))
   }

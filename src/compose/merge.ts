@@ -6,9 +6,9 @@
 import { isDeepStrictEqual } from 'node:util'
 import { filePath } from '../store/specs/file-references.ts'
 import { deviceTarget } from './device-fields.ts'
-import type { Path } from './errors.ts'
+import { PathError, type Path } from './errors.ts'
 import type { Mount, Port } from './short-forms.ts'
-import type { EnvironmentFile, FileReference } from './service-schema.ts'
+import type { EnvironmentFile, FileReference, Service } from './service-schema.ts'
 import { isRecord } from '../base/json.ts'
 
 type Mapping = Readonly<Record<string, unknown>>
@@ -74,8 +74,41 @@ function environmentFilePath(entry: EnvironmentFile): string | undefined {
 
 /** Merges `later` into `earlier`, after removing the `cleared` paths from `earlier`. */
 export function mergeFiles<T extends Mapping>(earlier: T, later: T, cleared: readonly Path[]): T {
-  const base = cleared.reduce<Mapping>((rest, path) => withoutPath(rest, path), earlier)
+  const paths = cleared.flatMap((path) => [path, ...clearedNotations(earlier, later, path)])
+  const base = paths.reduce<Mapping>((rest, path) => withoutPath(rest, path), earlier)
   return mergeMappings(base, later, []) as T
+}
+
+/**
+ * Compose cannot reset an entry of a `NAME=value` list, and merges two mappings into such a list.
+ * @throws PathError instead of ignoring the tag as Compose does
+ */
+function clearedNotations(earlier: Mapping, later: Mapping, path: Path): Path[] {
+  const notations = [...path.slice(0, 2), 'notations']
+  const parent = path.slice(2, -1).join('.')
+  const isRemoved = valueAt(earlier, path) !== undefined && valueAt(later, path) === undefined
+  if (isRemoved && valueAt(earlier, [...notations, parent]) === 'list') {
+    const problem = 'Compose ignores !reset for an entry that comes from a list or an earlier merge'
+    throw new PathError(path, `${problem}; put !override on the whole of "${parent}"`)
+  }
+  return Object.keys(valueAt(earlier, notations) ?? {})
+    .filter((option) => `${option}.`.startsWith(`${path.slice(2).join('.')}.`))
+    .map((option) => [...notations, option])
+}
+
+function valueAt(mapping: Mapping, path: Path): unknown {
+  return path.reduce<unknown>((value, key) => (isRecord(value) ? value[key] : undefined), mapping)
+}
+
+/** Compose also lets an entry replace an earlier one of the same file. */
+export function withoutRepeats(service: Service): Service {
+  const lists = (['volumes', 'secrets', 'configs', 'devices'] as const).flatMap((name) => {
+    const entries = service[name]?.map(
+      (entry) => [KEYED_LISTS.get(name)?.key(entry), entry] as const,
+    )
+    return entries === undefined ? [] : [[name, [...new Map(entries).values()]] as const]
+  })
+  return { ...service, ...Object.fromEntries(lists) }
 }
 
 function withoutPath(mapping: Mapping, [name = '', ...rest]: Path): Mapping {
@@ -99,12 +132,21 @@ function mergeValues(earlier: unknown, later: unknown, path: readonly string[]):
     return path[0] === 'networks' ? mergePools(earlier, later) : mergeLists(earlier, later, option)
   }
   if (!isRecord(earlier) || !isRecord(later)) return later ?? earlier
+  if (option === 'notations') return mergeNotations(earlier, later)
   // The short syntax of `depends_on` stands for the default condition.
   if (option.startsWith('depends_on.') && Object.keys(later).length === 0) return later
   // Logging options do not carry over to a different driver.
-  const driver = option === 'logging' ? later['driver'] : undefined
-  if (driver !== undefined && driver !== (earlier['driver'] ?? driver)) return later
+  if (option === 'logging' && changesDriver(earlier, later)) return later
   return mergeMappings(earlier, later, path)
+}
+
+function changesDriver(earlier: Mapping, { driver }: Mapping): boolean {
+  return driver !== undefined && driver !== (earlier['driver'] ?? driver)
+}
+
+function mergeNotations(earlier: Mapping, later: Mapping): Mapping {
+  const merged = Object.keys(later).filter((option) => option in earlier)
+  return { ...earlier, ...later, ...Object.fromEntries(merged.map((option) => [option, 'list'])) }
 }
 
 function mergeLists(earlier: readonly unknown[], later: readonly unknown[], name: string): unknown {

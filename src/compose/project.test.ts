@@ -1,6 +1,7 @@
 import { resolve } from 'node:path'
 import test from 'ava'
 import { fileError } from './errors.ts'
+import type { LoadedStack } from './load.ts'
 import { localFiles } from './local-files.ts'
 import { findProject, loadProject, type ProjectOptions } from './project.ts'
 
@@ -70,4 +71,52 @@ test('named variable files replace .env, and the shell overrides them', (t) => {
 test('a project can come from standard input', (t) => {
   const { name, loaded } = loadProject({ ...options({ '-': `name: piped\n${WEB}` }), files: ['-'] })
   t.deepEqual([name, loaded.stack.services['web']?.image], ['piped', 'web:1'])
+})
+
+/** Loads a project whose service `web` has these lines, which start at line 4. */
+function loadWeb(lines: string, others: Record<string, string> = {}): LoadedStack {
+  const text = `services:\n  web:\n    image: web\n    ${lines}\n`
+  return loadProject(options({ 'compose.yaml': text, ...others })).loaded
+}
+
+test('the forms that Compose accepts have the meaning that it gives them', (t) => {
+  const files = {
+    '.env': 'SET={"a":1}\nPLAIN=a\\$SET\t# b',
+    'base.yaml': 'services: {base: {user: app}}',
+    'compose.override.yaml': '# Nothing yet.',
+  }
+  const cases = {
+    'command: [\n    "a",\n"b"\n    ]': { command: ['a', 'b'] },
+    'command: "a \'b\n    c\'\n    "# note': { command: ['a', 'b c'] },
+    'command: a $$(b c) "d\\te" 2>&1': { command: ['a', '$(b c)', 'd\te'] },
+    'user: ${SET:-{}}': { user: '{"a":1}' },
+    'user: ${UNSET:-[{"a":1},{"b":2}]}': { user: '[{"a":1},{"b":2}]' },
+    'user: $PLAIN': { user: 'a\\{"a":1}\t# b' },
+    'user: a\n---\nservices: {web: {user: b}}': { user: 'b' },
+    'extends: base\ninclude: [base.yaml]': { user: 'app' },
+    'stop_grace_period: 1w.5d': { stop_grace_period: 180 * 3600e9 },
+    'deploy: {restart_policy: {condition: unless-stopped}}': {
+      deploy: { restart_policy: { condition: 'any' } },
+    },
+  }
+  for (const [lines, expected] of Object.entries(cases)) {
+    t.like(loadWeb(lines, files).stack.services['web'], expected, lines)
+  }
+  const unended = { 'compose.override.yaml': 'services:\n  web:\n    user: |\n      a' }
+  t.is(loadWeb('', unended).stack.services['web']?.user, 'a')
+  t.regex(loadWeb('command: a && b').notices.join(), /:4: .* ends before "&&"/)
+})
+
+test('a form that Compose reads in a surprising way is refused with its line', (t) => {
+  const reset = '\n---\nservices: {web: {environment: {A: !reset null}}}'
+  const cases = {
+    'environment: {A: 2024-01-31}': /:4: .*put it in quotes/,
+    'deploy: !override {replicas: !reset 1}': /:4: .*ignores !reset inside !override/,
+    'user: a\n  x-ray: {image: a}': /:5: .*marks an extension/,
+    [`environment: [A=1]${reset}`]: /:\d: .*ignores !reset for an entry/,
+    'user: "a\n    command: "b"': /:4: invalid YAML: missing closing "quote/,
+  }
+  for (const [lines, message] of Object.entries(cases)) t.throws(() => loadWeb(lines), { message })
+  t.deepEqual(loadWeb(`environment: {A: 1}${reset}`).stack.services['web']?.environment, {})
+  t.throws(() => loadProject(options({ 'compose.yaml': '# Nothing' })), { message: /is empty/ })
 })

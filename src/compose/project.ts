@@ -1,7 +1,7 @@
 /** Finds the files, variables and name of a Compose project, by the rules of Docker Compose. */
 import { basename, delimiter, dirname, join, relative, resolve } from 'node:path'
 import { invalidArgument } from '../base/errors.ts'
-import { parseSource } from './document.ts'
+import { parseSources } from './document.ts'
 import type { FileAccess } from './file-access.ts'
 import { interpolateText, type Variables } from './interpolate.ts'
 import { loadStack, type LoadedStack } from './load.ts'
@@ -51,7 +51,7 @@ export function findProject(options: ProjectOptions): Project {
     paths.reduce<Variables>(
       (earlier, file) =>
         withDotEnv(
-          { file, text: access.readText(file) },
+          { file, text: access.readText(file), dialect: 'compose' },
           outer,
           (text) => notices.add(text),
           earlier,
@@ -105,17 +105,19 @@ function defaultName(
   { files, variables }: Pick<Project, 'files' | 'variables'>,
   directory: string,
 ): string {
-  const declared = (path: string): string => {
+  const declared = (path: string): string[] => {
     const file = path === '-' ? 'standard input' : path
-    const leaf = parseSource(access.readText(path), file).tree.entries.get('name')
-    if (leaf?.kind !== 'leaf') return ''
     // The loader reports unset variables.
-    const options = { variables, onMissing: () => undefined }
-    return interpolateText(leaf.text ?? '', { file, line: leaf.line, subject: 'name' }, options)
+    const options = { variables, dialect: 'compose', onMissing: () => undefined } as const
+    return parseSources(access.readText(path), file).flatMap(({ tree }) => {
+      const leaf = tree.entries.get('name')
+      if (leaf?.kind !== 'leaf') return []
+      return interpolateText(leaf.text ?? '', { file, line: leaf.line, subject: 'name' }, options)
+    })
   }
   const text =
     variables['COMPOSE_PROJECT_NAME'] ||
-    files.map(declared).findLast(Boolean) ||
+    files.flatMap(declared).findLast(Boolean) ||
     basename(directory)
   const name = text
     .toLowerCase()

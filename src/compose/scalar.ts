@@ -23,9 +23,9 @@ const FLOAT = /^[-+]?(?:\.\d+|\d+(?:\.\d*)?)(?:[eE][-+]?\d+)?$/
 const DECIMAL = /^[-+]?(?:0|[1-9]\d*)$/
 /** Non-decimal integers, by prefix. */
 const BASES = [
-  { digits: /^([-+]?)0x([\da-f]+)$/i, radix: 16 },
-  { digits: /^([-+]?)0b([01]+)$/i, radix: 2 },
-  { digits: /^([-+]?)0o?([0-7]+)$/i, radix: 8 },
+  { digits: /^([-+]?)0x([\da-f]+)$/i, prefix: '0x' },
+  { digits: /^([-+]?)0b([01]+)$/i, prefix: '0b' },
+  { digits: /^([-+]?)0o?([0-7]+)$/i, prefix: '0o' },
 ] as const
 
 /** Go uses exponent notation from 1e+06 upwards and below 0.0001. */
@@ -49,15 +49,16 @@ function parseInteger(text: string): bigint | undefined {
     const value = BigInt(text.replace('+', ''))
     return value < 2n ** 64n ? value : undefined
   }
-  for (const { digits, radix } of BASES) {
+  for (const { digits, prefix } of BASES) {
     const [, sign, found] = digits.exec(text) ?? []
-    if (found !== undefined) return BigInt(parseInt(found, radix)) * (sign === '-' ? -1n : 1n)
+    if (found !== undefined) return BigInt(prefix + found) * (sign === '-' ? -1n : 1n)
   }
   return undefined
 }
 
 /** Formats a floating-point number as Go does. */
 function formatFloat(value: number): string {
+  if (Object.is(value, -0)) return '-0'
   const [mantissa = '', power = ''] = value.toExponential().split('e')
   const exponent = Number(power)
   if (exponent >= EXPONENT_MIN && exponent <= EXPONENT_MAX) return String(value)

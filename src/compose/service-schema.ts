@@ -307,4 +307,7 @@ export const service = mapping({
 })
 
 /** A service, with all short syntax expanded. */
-export type Service = z.output<typeof service>
+export type Service = z.output<typeof service> & {
+  /** Whether Compose holds an option such as `environment` as a `list` or a `mapping`. */
+  readonly notations?: Readonly<Record<string, string>>
+}

@@ -117,6 +117,7 @@ function parseMountOptions(options: string, entry: string): Mount {
   let mount: Mount = {}
   for (const option of options.split(',').filter((item) => item !== '')) {
     if (option === 'ro') mount = { ...mount, read_only: true }
+    else if (option === 'rw' && mount.read_only) mount = { ...mount, read_only: false }
     else if (option === 'nocopy') mount = { ...mount, volume: { nocopy: true } }
     else if (PROPAGATIONS.includes(option)) mount = { ...mount, bind: { propagation: option } }
     else if (!['rw', 'z', 'Z', 'cached', 'delegated', 'consistent'].includes(option)) {

@@ -1,6 +1,15 @@
 /** Decodes, interpolates and validates one stack file, keeping the line number of every value. */
-import { NO_BREAK_SPACE, hasPath, lineOf, parseSource, toStringData } from './document.ts'
+import {
+  NO_BREAK_SPACE,
+  hasPath,
+  lineOf,
+  parseSource,
+  parseSources,
+  toStringData,
+} from './document.ts'
 import type { Leaf, Source, Tree } from './document.ts'
+import { withComposeForms, withNotations } from './dialect/forms.ts'
+import { findRefusedForms } from './dialect/refused-forms.ts'
 import type { FileAccess } from './file-access.ts'
 import { describeIssue } from './fields.ts'
 import { withOctalModes } from './file-modes.ts'
@@ -31,33 +40,52 @@ interface ReadOptions {
 /** Replaces interpolation, for a caller that does not have every variable. */
 export type Expansion = (tree: Tree, options: InterpolationOptions) => Tree
 
-/** @throws INVALID_ARGUMENT with file and line */
-export function readStackSource(
+/**
+ * Compose merges the documents of a file like separate files, and skips an empty file.
+ * @throws INVALID_ARGUMENT with file and line
+ */
+export function readStackSources(
   path: string,
-  { access, variables, onNotice, expand = interpolate, dialect }: ReadOptions,
+  options: ReadOptions,
   /** If given, the rest of the file is left out. */
   onlyService?: string,
-): StackSource {
+): StackSource[] {
+  const { access, onNotice, dialect } = options
   const file = path === '-' ? 'standard input' : path
   const text = access.readText(path)
-  const parsed = parseSource(text, file)
+  const documents = dialect === 'compose' ? parseSources(text, file) : [parseSource(text, file)]
   for (const [index, line] of text.split('\n').entries()) {
     if (!NO_BREAK_SPACE.test(line.replace(/(^|\s)#.*/, ''))) continue
     onNotice(
       `${file}:${index + 1}: this line contains a non-breaking space, which does not separate words.`,
     )
   }
+  return documents.map((source) => {
+    const tree = onlyService === undefined ? source.tree : selectService(source.tree, onlyService)
+    return validated({ ...source, tree }, options)
+  })
+}
+
+function validated(
+  parsed: Source,
+  { variables, onNotice, expand = interpolate, dialect }: ReadOptions,
+): StackSource {
+  const { file } = parsed
   const onMissing = (name: string): void =>
     onNotice(`The variable ${name} is not set. Defaulting to an empty string.`)
   const hasLocalMounts = dialect === 'compose'
-  const whole = onlyService === undefined ? parsed.tree : selectService(parsed.tree, onlyService)
-  const selected = hasLocalMounts ? withRelativeSources(whole) : whole
+  const selected = hasLocalMounts ? withRelativeSources(parsed.tree) : parsed.tree
   const expanded =
-    variables === undefined ? selected : expand(selected, { file, variables, onMissing, onNotice })
+    variables === undefined
+      ? selected
+      : expand(selected, { file, variables, dialect, onMissing, onNotice })
+  const onForm = (path: Path, line: number, message: string): void =>
+    onNotice(`${file}:${line}: ${formatPath(path)}: ${message}`)
+  const rewritten = dialect === 'compose' ? withComposeForms(expanded, onForm) : expanded
   const onMode = (line: number, message: string): void => onNotice(`${file}:${line}: ${message}`)
-  const tree = withOctalModes(expanded, onMode) as Source['tree']
+  const tree = withOctalModes(rewritten, onMode) as Source['tree']
   const source = { ...parsed, tree, cleared: [...parsed.cleared, ...findNullCommands(tree)] }
-  const forbidden = dialect === 'compose' ? [] : findForbiddenOptions(tree)
+  const forbidden = dialect === 'compose' ? findRefusedForms(parsed) : findForbiddenOptions(tree)
   if (forbidden.length > 0) throw combinedError(source, forbidden)
   for (const { path: numberPath, leaf } of findChangedNumbers(tree)) {
     onNotice(
@@ -70,7 +98,12 @@ export function readStackSource(
   if (reserved !== undefined) throw combinedError(source, [[reserved, RESERVED_KEY_RULE]])
   const result = stackFile.safeParse(data)
   if (result.success)
-    return { ...source, content: hasLocalMounts ? markLocalMounts(result.data, tree) : result.data }
+    return {
+      ...source,
+      content: hasLocalMounts
+        ? withNotations(markLocalMounts(result.data, tree), tree)
+        : result.data,
+    }
   const issues = result.error.issues.map(
     (issue) => [issue.path as Path, describeIssue(issue)] as const,
   )

@@ -7,12 +7,15 @@
 import { toStringData } from './document.ts'
 import { interpolate, interpolateText, type Variables } from './interpolate.ts'
 import { sourceError, type SourceLocation } from './errors.ts'
+import type { Dialect } from './schema.ts'
 
 /**
  * `NAME=value`, `NAME: value` or `NAME`. A name may contain any character that shells or Java
  * programs use.
  */
 const LINE = /^\s*(?:export\s+)?([^\s=#]+?)\s*(?:(?:=|:\s)\s*(.*))?$/s
+/** Compose does not require a space after the colon. */
+const COMPOSE_LINE = /^\s*(?:export\s+)?([^\s=:#]+)\s*(?:[=:]\s*(.*))?$/s
 /** The text that may follow a closing quote on the same line. */
 const LINE_END = /^[^\S\n]*(?:#|\n|$)/
 
@@ -24,6 +27,15 @@ const ESCAPES: Readonly<Record<string, string>> = {
   '"': '"',
   '\\': '\\',
   $: '$$',
+}
+
+const COMPOSE_ESCAPES = { ...ESCAPES, a: '\u0007', b: '\b', f: '\f', v: '\v' }
+
+interface VariableFile {
+  readonly file: string
+  readonly text: string
+  /** The default is `swarm`, whose syntax is closer to a shell's. */
+  readonly dialect?: Dialect | undefined
 }
 
 /** One variable of a `.env` file. */
@@ -40,18 +52,18 @@ interface Assignment {
  * @throws INVALID_ARGUMENT
  */
 export function withDotEnv(
-  { file, text }: { readonly file: string; readonly text: string },
+  { file, text, dialect }: VariableFile,
   outer: Variables,
   onNotice: (message: string) => void,
   earlier: Variables = {},
 ): Variables {
   const variables = copyVariables({ ...earlier, ...outer })
-  for (const { name, line, template } of parseAssignments(text, file)) {
+  for (const { name, line, template } of parseAssignments({ file, text, dialect })) {
     if (template === undefined || (Object.hasOwn(outer, name) && outer[name] !== undefined))
       continue
     const onMissing = (missing: string): void =>
       onNotice(unsetNotice({ file, line }, name, missing))
-    const options = { variables, onMissing }
+    const options = { variables, dialect, onMissing }
     variables[name] = interpolateText(template, { file, line, subject: name }, options)
   }
   return variables
@@ -59,23 +71,26 @@ export function withDotEnv(
 
 /**
  * Reads a service's `env_file` as Compose does. Unlike in `.env`, an assignment overrides `outer`,
- * although references still prefer `outer`.
+ * although references still prefer `outer`, also to the variables of `earlier` files.
  * @throws INVALID_ARGUMENT
  */
 export function parseComposeEnvFile(
-  { file, text }: { readonly file: string; readonly text: string },
-  outer: Variables,
+  { file, text }: VariableFile,
+  { outer, earlier }: { readonly outer: Variables; readonly earlier: Variables },
   onNotice: (message: string) => void,
   expand = interpolate,
 ): EnvFileEntry[] {
-  const variables = copyVariables(outer)
-  return Array.from(parseAssignments(text, file), ({ name, line, template }) => {
+  const variables = copyVariables({ ...earlier, ...outer })
+  const dialect = 'compose'
+  return Array.from(parseAssignments({ file, text, dialect }), ({ name, line, template }) => {
     if (template === undefined) return { name, line, value: variables[name] ?? null }
     const onMissing = (missing: string): void =>
       onNotice(unsetNotice({ file, line }, name, missing))
     const leaf = { kind: 'leaf', line, value: template, text: template } as const
     const value = String(
-      toStringData(expand(leaf, { file, variables, onMissing, onNotice }, ['env_file', name])),
+      toStringData(
+        expand(leaf, { file, variables, dialect, onMissing, onNotice }, ['env_file', name]),
+      ),
     )
     if (!Object.hasOwn(outer, name)) variables[name] = value
     return { name, line, value }
@@ -84,7 +99,7 @@ export function parseComposeEnvFile(
 
 /** Returns the names without a value in a file that has Compose's syntax. */
 export function bareNames(text: string, file: string): string[] {
-  return [...parseAssignments(text, file)].flatMap(({ name, template }) =>
+  return [...parseAssignments({ file, text, dialect: 'compose' })].flatMap(({ name, template }) =>
     template === undefined ? name : [],
   )
 }
@@ -101,7 +116,8 @@ export function copyVariables(variables: Variables): Record<string, string | und
   return Object.assign(Object.create(null) as Record<string, string | undefined>, variables)
 }
 
-function* parseAssignments(text: string, file: string): Generator<Assignment> {
+function* parseAssignments({ file, text, dialect }: VariableFile): Generator<Assignment> {
+  const isCompose = dialect === 'compose'
   const lines = text.split('\n')
   let end = -1
   let valueEnd = 0
@@ -110,16 +126,17 @@ function* parseAssignments(text: string, file: string): Generator<Assignment> {
     end = start + content.length
     if (start < valueEnd || /^\s*(#|$)/.test(content)) continue
     const line = index + 1
-    const [, name, value] = LINE.exec(content) ?? []
+    const [, name, value] = (isCompose ? COMPOSE_LINE : LINE).exec(content) ?? []
     if (name === undefined)
       throw sourceError({ file, line }, 'a line must have the form NAME=value')
     if (value === undefined) yield { name, line }
     else if (/^["']/.test(value)) {
       const valueStart = end - value.length
-      const quoted = parseQuotedValue(text.slice(valueStart), { file, line }, name)
+      const quoted = parseQuotedValue(text.slice(valueStart), { file, line }, name, isCompose)
       valueEnd = valueStart + quoted.length
       yield { name, line, template: quoted.template }
-    } else {
+    } else if (isCompose) yield { name, line, template: value.replace(/ #.*$/s, '').trimEnd() }
+    else {
       const plain = value.replace(/\s#.*$/s, '').trimEnd()
       yield { name, line, template: plain.replaceAll('\\$', () => '$$') }
     }
@@ -134,6 +151,7 @@ function parseQuotedValue(
   text: string,
   location: SourceLocation,
   name: string,
+  isCompose: boolean,
 ): { readonly template: string; readonly length: number } {
   const quote = text.charAt(0)
   // A shell ends `'C:\dir\'` at the second quote, but Compose skips the escaped quote in `'it\'s'`.
@@ -150,9 +168,19 @@ function parseQuotedValue(
   const inner = literal.slice(1, -1)
   const template =
     quote === '"'
-      ? inner.replaceAll(/\\(.)/gs, (escape, character: string) => ESCAPES[character] ?? escape)
+      ? unescaped(inner, isCompose)
       : inner.replaceAll("\\'", "'").replaceAll('$', () => '$$')
   return { template, length: literal.length }
+}
+
+/** Compose also reads `\0101` as an octal code, and drops the zero if no such code follows it. */
+function unescaped(text: string, isCompose: boolean): string {
+  const escapes: typeof ESCAPES = isCompose ? COMPOSE_ESCAPES : ESCAPES
+  return text.replaceAll(/\\(0\d{0,3}|.)/gs, (escape, code: string) => {
+    if (!isCompose || !code.startsWith('0')) return escapes[code] ?? escape
+    const isOctal = /^0[0-3][0-7]{2}$/.test(code)
+    return isOctal ? String.fromCodePoint(parseInt(code, 8)) : `\\${code.slice(1)}`
+  })
 }
 
 /** One variable of an `env_file`. */

@@ -273,7 +273,7 @@ test('env_file and label_file have quotes, comments and variables', (t) => {
     'B=a b',
     'C=$A',
     'D=shell',
-    'E=file',
+    'E=shell',
     'SHELL_A=file',
     'SHELL_B=b',
   ])

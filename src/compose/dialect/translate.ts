@@ -41,13 +41,27 @@ export function translateStack(stack: Stack, scope: Scope): Stack {
       }
       checkBraces(written, stack, own)
       checkSocket(written, own)
-      const limited = withKernelSettings(withLimits(parseSettings(written, own), own))
+      const limited = withKernelSettings(
+        withLimits(parseSettings(withAddresses(written), own), own),
+      )
       const service = withImpliedDependencies(withSecurityOptions(limited, scope, own))
       return withLifecycle(withStandbyLabels(service), isAwaited(name, scope.declared))
     },
   )
   const connected = translateNetworks(services, stack.networks, report)
   return { ...stack, ...connected, ...translateVolumes(connected.services, stack.volumes, report) }
+}
+
+/** Compose skips an empty DNS server, and reads `name=192.0.2.1,[::1]` as two hosts. */
+function withAddresses(service: Service): Service {
+  const { dns = [], extra_hosts: hosts = [] } = service
+  const entries = hosts.flatMap((entry) => {
+    const [name, ...addresses] = entry.replace(':', ',').split(',')
+    return addresses.length === 0
+      ? entry
+      : addresses.map((text) => `${name}:${text.replace(/^\[(.*)\]$/, '$1')}`)
+  })
+  return { ...service, dns: dns.filter(Boolean), extra_hosts: entries }
 }
 
 /** Points out Swarm's templates, which are plain text in Compose. */

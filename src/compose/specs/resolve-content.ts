@@ -53,21 +53,24 @@ export function isRemoteContext(context: string): boolean {
 /**
  * Resolves the build contexts and `env_file` paths of a file that is included or extended. Those of
  * other files stay as they were written, which is how `docker stack config` prints them.
+ * @param defaultContext replaces a missing context, which an extended file leaves to the project
  */
-export function withAbsolutePaths(content: StackFile, scope: PathScope): StackFile {
+export function withAbsolutePaths(
+  content: StackFile,
+  scope: PathScope,
+  defaultContext?: string,
+): StackFile {
   const resolveEntry = (entry: EnvironmentFile): EnvironmentFile =>
     typeof entry === 'string'
       ? absolutePath(entry, scope)
       : { ...entry, path: absolutePath(entry.path ?? '', scope) }
   const services = mapValues(content.services ?? {}, (service): Service => {
     const { build, env_file: files, label_file: labelFiles } = service
-    const context = build?.['context'] ?? '.'
-    const hasContext = build !== undefined && typeof context === 'string'
+    const context = build?.['context'] ?? defaultContext
+    const resolved = typeof context === 'string' && { context: contextPath(context, scope) }
     return {
       ...service,
-      ...(hasContext && {
-        build: { ...withBuildKitPaths(build, scope), context: contextPath(context, scope) },
-      }),
+      ...(build && { build: { ...withBuildKitPaths(build, scope), ...resolved } }),
       ...(labelFiles && { label_file: labelFiles.map((path) => absolutePath(path, scope)) }),
       ...(files && { env_file: files.map(resolveEntry) }),
     }

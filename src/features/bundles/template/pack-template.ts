@@ -54,8 +54,8 @@ export function packTemplate(paths: readonly string[], options: TemplateOptions)
 function pack(paths: readonly string[], options: TemplateOptions): PackedTemplate {
   const directory = dirname(resolve(paths[0] ?? '-'))
   const stackFiles = paths.map((path) => (path === '-' ? STDIN_NAME : relative(directory, path)))
-  const creator = creatorVariables(join(directory, '.env'), options.environment)
   const files = new RecordingFiles(directory, options)
+  const creator = creatorVariables(join(directory, '.env'), options)
   const survey = new VariableSurvey(creator)
   const { dialect } = options
   const project = dialect && { COMPOSE_PROJECT_NAME: creator['COMPOSE_PROJECT_NAME'] }
@@ -112,11 +112,11 @@ function pack(paths: readonly string[], options: TemplateOptions): PackedTemplat
 }
 
 /** The notices about `.env` are dropped, because most of its variables are not used here. */
-function creatorVariables(file: string, environment: Variables): Variables {
+function creatorVariables(file: string, { environment, dialect }: TemplateOptions): Variables {
   const set = Object.entries(environment).filter(([, value]) => value !== undefined)
   const outer = copyVariables(Object.fromEntries(set))
   if (localFiles.kindOf(file) !== 'file') return outer
-  return withDotEnv({ file, text: localFiles.readText(file) }, outer, () => undefined)
+  return withDotEnv({ file, text: localFiles.readText(file), dialect }, outer, () => undefined)
 }
 
 /** An unset variable in a file's name also makes loading fail, but with a less helpful error. */

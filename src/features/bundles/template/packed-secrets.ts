@@ -1,7 +1,7 @@
 /** Keeps secrets out of a bundle. Each function returns the reasons to refuse the stack. */
 import { realpathSync, statSync } from 'node:fs'
 import { shellWord } from '../../../base/wording.ts'
-import { parseSource } from '../../../compose/document.ts'
+import { parseSources } from '../../../compose/document.ts'
 import type { Variables } from '../../../compose/interpolate.ts'
 import type { Stack } from '../../../compose/load.ts'
 import { localFiles } from '../../../compose/local-files.ts'
@@ -14,8 +14,11 @@ const REQUIRED_VARIABLE = /\$(?:[A-Za-z_]|\{\w+(?:\}|:?\?))/
 /** Reads each whole file, because a secret that is overridden or not inherited is packed too. */
 export function literalSecrets(files: RecordingFiles, stackFiles: Iterable<string>): string[] {
   return [...stackFiles].flatMap((file) => {
-    const secrets = parseSource(files.readText(file), file).tree.entries.get('secrets')
-    return [...(secrets?.kind === 'mapping' ? secrets.entries : [])].flatMap(([key, secret]) => {
+    const secrets = parseSources(files.readText(file), file).flatMap(({ tree }) => {
+      const section = tree.entries.get('secrets')
+      return section?.kind === 'mapping' ? [...section.entries] : []
+    })
+    return secrets.flatMap(([key, secret]) => {
       const content = secret.kind === 'mapping' ? secret.entries.get('content') : undefined
       const text = content?.kind === 'leaf' ? content.text : null
       if (text === null || REQUIRED_VARIABLE.test(text.replaceAll('$$', ''))) return []

@@ -75,7 +75,8 @@ export function requestOf(draft: Draft): {
   if (isTooLarge(draft.content))
     throw new Error(`The stack file is ${LIMIT_TEXT}. Use skein stack deploy.`)
   const notices: string[] = []
-  const file = { file: VARIABLES_FILE, text: draft.variables }
+  const dialect = draft.compose ? 'compose' : 'swarm'
+  const file = { file: VARIABLES_FILE, text: draft.variables, dialect } as const
   const entries = Object.entries(withDotEnv(file, {}, (notice) => notices.push(notice)))
   const Variables = Object.fromEntries(entries.map(([name, value = '']) => [name, value]))
   const origin = originOf(draft)
