@@ -11,8 +11,9 @@ export default {
     'examples/**/*.test.ts',
     'scripts/**/*.test.ts',
     'bench/**/*.test.ts',
-    // This one replays Docker's recorded responses in process and needs no daemon.
+    // These replay the recorded answers of Docker and Compose in process, and need no daemon.
     'cluster-tests/docker-answers/recorded.test.ts',
+    'cluster-tests/compose-answers/recorded.test.ts',
     'docs.test.ts',
     'tidy.test.ts',
   ],

@@ -19,6 +19,7 @@ jobs:
         suite:
           - long
           - dockerd
+          - compose
           - software
           - chaos
           - chaos-pair

@@ -16,7 +16,7 @@ const named = (...names: readonly string[]): string[] =>
   names.map((name) => `cluster-tests/${name}.test.ts`)
 
 /** `npm test` runs these. */
-const FAST = named('workloads/main-job', 'docker-answers/recorded')
+const FAST = named('workloads/main-job', 'docker-answers/recorded', 'compose-answers/recorded')
 
 /** Short files that together touch most subsystems. */
 const SHORT = named(

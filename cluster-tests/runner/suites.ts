@@ -73,6 +73,12 @@ export const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
     command: 'node cluster-tests/docker-comparison/run.ts',
   },
   {
+    name: 'compose',
+    minutes: 5,
+    summary: '5,000 generated projects mean the same to Skein and to Docker Compose',
+    command: 'node cluster-tests/compose-answers/run.ts',
+  },
+  {
     name: 'software',
     minutes: 4,
     summary: 'PostgreSQL, Redis, nginx and Java keep their data and connections',
