@@ -223,7 +223,7 @@ function skeinMeaning({ files, environment }: Project): object {
   const access: FileAccess = {
     workingDirectory: () => DIRECTORY,
     kindOf: (path) => (textOf(path) === undefined ? undefined : 'file'),
-    readText: (path) => decodeSource(readBytes(path), path),
+    readText: (path, options) => decodeSource(readBytes(path), path, options),
     readBytes,
   }
   const { name, loaded } = loadProject({ access, environment: { ...environment, HOME: '/home' } })

@@ -29,11 +29,17 @@ export function generateProject(seed: number): Project {
   if (chance(10)) main['version'] = new Raw(word('"3.8"', '3¦2.4'))
   if (chance(20)) {
     const long = {
-      path: ['sub/part.yaml'],
-      ...dice.pick([{}, { env_file: 'one.env' }, { project_directory: '.' }]),
+      path: dice.pick(['sub/part.yaml', ['sub/part.yaml', 'more.yaml']]),
+      ...dice.pick([
+        {},
+        { env_file: 'one.env' },
+        { env_file: ['one.env', 'sub/two.env'] },
+        { project_directory: '.' },
+      ]),
     }
     main['include'] = [chance(60) ? 'sub/part.yaml' : long]
     write('sub/part.yaml', { services: services(dice, ['part'], plan), ...declarations(dice) })
+    write('more.yaml', { services: services(dice, ['part'], { ...plan, isOverride: true }) })
     plan.bases.push('part')
     if (chance(15)) names.push('part')
   }
@@ -67,7 +73,9 @@ export function generateProject(seed: number): Project {
 function variableFiles(dice: Dice, hasOthers: boolean): Record<string, string> {
   const paths = ['.env', 'sub/.env'].filter(() => dice.chance(70))
   if (hasOthers) paths.push('one.env', 'two.env', 'sub/one.env', 'sub/two.env')
-  return Object.fromEntries(paths.map((path) => [path, variableFile(dice)]))
+  const setting = (): string =>
+    dice.chance(10) ? dice.word('COMPOSE_PROFILES=debug\n¦COMPOSE_PROJECT_NAME=mall\n') : ''
+  return Object.fromEntries(paths.map((path) => [path, setting() + variableFile(dice)]))
 }
 
 interface Plan {

@@ -33,7 +33,10 @@ function block(dice: Dice, value: unknown, column: number): string {
     return ` ${value.text}${value.value === undefined ? '' : block(dice, value.value, column)}`
   }
   const margin = ' '.repeat(column)
-  if (typeof value === 'string' && chance(value.includes(' ') ? 15 : 0.5)) {
+  if (
+    typeof value === 'string' &&
+    chance(/[ ${]/.test(value) && !value.includes('MISSING:-') ? 12 : 0.5)
+  ) {
     const lines = value.replaceAll(/\n| (?=-)/g, `\n${margin}`)
     return ` ${word('|¦|-¦>¦>-', '|+¦>+¦| # text¦|-# text')}\n${margin}${lines}`
   }

@@ -4,14 +4,19 @@
  */
 import { detectUtf16 } from '../formats/utf16.ts'
 import { sourceError } from './errors.ts'
+import type { TextOptions } from './file-access.ts'
 
 /**
  * Decodes a file, strips the byte-order mark and normalises line endings to `\n`.
  * @throws INVALID_ARGUMENT
  */
-export function decodeSource(bytes: Uint8Array, file: string): string {
+export function decodeSource(
+  bytes: Uint8Array,
+  file: string,
+  { keepsCrLf }: TextOptions = {},
+): string {
   const text = decode(bytes, file)
-  return text.replace(/^\uFEFF/, '').replaceAll(/\r\n?/g, '\n')
+  return text.replace(/^\uFEFF/, '').replaceAll(keepsCrLf ? /\r(?!\n)/g : /\r\n?/g, '\n')
 }
 
 function decode(bytes: Uint8Array, file: string): string {

@@ -128,11 +128,13 @@ export function parseSources(
 
 function trimLastBlock(document: Document.Parsed, text: string): void {
   const lastLine = text.slice(text.lastIndexOf('\n') + 1)
-  if (/^ *$/.test(lastLine)) return
+  if (lastLine === '') return
+  // A line of spaces is part of the value only if it is indented further than the block.
+  const lineBreak = /^ +$/.test(lastLine) ? /(?<=\n +)\n$/ : /\n$/
   visit(document, {
     Scalar(_key, node) {
       if (node.type?.startsWith('BLOCK') !== true || node.range?.[1] !== text.length) return
-      node.value = String(node.value).replace(/\n$/, '')
+      node.value = String(node.value).replace(lineBreak, '')
     },
   })
 }

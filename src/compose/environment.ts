@@ -87,8 +87,8 @@ function readFiles(
       if (required === false) continue
       throw new PathError(['services', name, key], `file not found: ${file}`)
     }
-    const text = scope.access.readText(file)
     const syntax = format ?? scope.dialect
+    const text = scope.access.readText(file, { keepsCrLf: syntax === 'compose' })
     const earlier = Object.fromEntries(found)
     const outer = isLabels ? earlier : { ...definedValues(declared), ...variables }
     const entries =

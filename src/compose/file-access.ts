@@ -8,7 +8,7 @@ export interface FileAccess {
   /** Returns undefined if nothing exists at the path. Pipes and devices count as files. */
   kindOf(path: string): 'file' | 'directory' | undefined
   /** Reads and decodes a text file. @throws INVALID_ARGUMENT */
-  readText(path: string): string
+  readText(path: string, options?: TextOptions): string
   /** @throws INVALID_ARGUMENT */
   readBytes(path: string): Buffer
   /**
@@ -24,6 +24,11 @@ export interface FileAccess {
   resolveLinks?(path: string): string
   /** Returns the user ID of the owner of the project's directory. */
   projectOwner?(directory: string): number | undefined
+}
+
+export interface TextOptions {
+  /** Compose keeps Windows line endings inside the quoted values of a variable file. */
+  readonly keepsCrLf?: boolean
 }
 
 /** Names and link targets are as in `formats/file-names.ts`. */

@@ -160,7 +160,8 @@ class Loader {
 
   #withDotEnv(file: string, outer: Variables): Variables {
     const { access, dialect } = this.#options
-    return withDotEnv({ file, text: access.readText(file), dialect }, outer, this.#notice)
+    const text = access.readText(file, { keepsCrLf: dialect === 'compose' })
+    return withDotEnv({ file, text, dialect }, outer, this.#notice)
   }
 
   load(files: readonly string[], scope: FileScope): StackFile {

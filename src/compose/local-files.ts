@@ -12,9 +12,10 @@ import {
 } from 'node:fs'
 import { basename, dirname, join, sep } from 'node:path'
 import { decodeFileName, encodeFileName } from '../formats/file-names.ts'
+import { inputName } from '../base/bounded-read.ts'
 import { fileError } from './errors.ts'
 import type { FileAccess, FileInfo } from './file-access.ts'
-import { describeFileError, readBytes, readSource } from './source-text.ts'
+import { decodeSource, describeFileError, readBytes, readSource } from './source-text.ts'
 import { parseEnvFile } from './variable-files.ts'
 
 export const localFiles: Required<FileAccess> = {
@@ -23,7 +24,7 @@ export const localFiles: Required<FileAccess> = {
     if (!existsSync(path)) return undefined
     return statSync(path).isDirectory() ? 'directory' : 'file'
   },
-  readText: readSource,
+  readText: (path, options) => decodeSource(readBytes(path), inputName(path), options),
   readBytes,
   describe: (path, { followsLink }) => withFile(path, (bytes) => describe(bytes, followsLink)),
   async *readChunks(path) {

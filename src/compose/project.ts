@@ -2,7 +2,7 @@
 import { basename, delimiter, dirname, join, relative, resolve } from 'node:path'
 import { invalidArgument } from '../base/errors.ts'
 import { parseSources } from './document.ts'
-import type { FileAccess } from './file-access.ts'
+import type { FileAccess, TextOptions } from './file-access.ts'
 import { interpolateText, type Variables } from './interpolate.ts'
 import { loadStack, type LoadedStack } from './load.ts'
 import { copyVariables, withDotEnv } from './variable-files.ts'
@@ -51,7 +51,7 @@ export function findProject(options: ProjectOptions): Project {
     paths.reduce<Variables>(
       (earlier, file) =>
         withDotEnv(
-          { file, text: access.readText(file), dialect: 'compose' },
+          { file, text: access.readText(file, { keepsCrLf: true }), dialect: 'compose' },
           outer,
           (text) => notices.add(text),
           earlier,
@@ -141,15 +141,15 @@ function split(text: string | undefined, separator: string): string[] {
 function readingOnce(access: FileAccess): FileAccess {
   return {
     ...access,
-    readText: memoized((path) => access.readText(path)),
+    readText: memoized((path, options) => access.readText(path, options)),
     readBytes: memoized((path) => access.readBytes(path)),
   }
 }
 
-function memoized<T>(read: (path: string) => T): (path: string) => T {
+function memoized<T>(read: (path: string, options?: TextOptions) => T): typeof read {
   const contents = new Map<string, T>()
-  return (path) => {
-    const content = contents.get(path) ?? read(path)
+  return (path, options) => {
+    const content = contents.get(path) ?? read(path, options)
     contents.set(path, content)
     return content
   }

@@ -1,6 +1,6 @@
 /** Gives the loader the files of the machine that creates a bundle, and keeps what it reads. */
 import { join, relative, resolve } from 'node:path'
-import type { FileAccess, FileInfo } from '../../../compose/file-access.ts'
+import type { FileAccess, FileInfo, TextOptions } from '../../../compose/file-access.ts'
 import { localFiles } from '../../../compose/local-files.ts'
 import { isVersionControl } from '../../../compose/local-mounts.ts'
 import { decodeSource } from '../../../compose/source-text.ts'
@@ -59,8 +59,8 @@ export class RecordingFiles implements FileAccess {
     if (target !== name) this.#links.push({ name, target })
   }
 
-  readText(path: string): string {
-    return isDotEnv(path) ? '' : decodeSource(this.readBytes(path), path)
+  readText(path: string, options?: TextOptions): string {
+    return isDotEnv(path) ? '' : decodeSource(this.readBytes(path), path, options)
   }
 
   readBytes(path: string): Buffer {

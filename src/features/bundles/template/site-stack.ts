@@ -128,7 +128,8 @@ class SiteLoader {
       projectOwner: () => owner,
       workingDirectory: () => STACK_DIRECTORY,
       kindOf: (path) => (isDotEnv(path) || files.has(fileName(path)) ? 'file' : undefined),
-      readText: (path) => (isDotEnv(path) ? dotEnv : decodeSource(readBytes(path), path)),
+      readText: (path, options) =>
+        isDotEnv(path) ? dotEnv : decodeSource(readBytes(path), path, options),
       readBytes,
     }
   }
