@@ -26,6 +26,7 @@ import { StackPlan } from './plan.ts'
 import { DeploymentStop, explainedStop } from './result.ts'
 import { RecordedDeployment, fetchHistory } from './recorded-deployment.ts'
 import { assertSupportsCompose, validatePlan, type ServiceRequest } from './validation.ts'
+import { failingSince } from './replacements.ts'
 
 /** Maximum number of plans to validate while another deployment keeps changing the stack. */
 const PLAN_ATTEMPTS_MAX = 10
@@ -143,6 +144,7 @@ export class Deployment {
       desired,
       services,
       ownedLabels,
+      failingSince: failingSince(history.Deployments),
       errorAt,
     })
     plan.problems.unshift(...problems)

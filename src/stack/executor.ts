@@ -130,9 +130,15 @@ export class Executor {
     return this.#context.client instanceof RecordingClient
   }
 
+  /** A service that is about to become a job may already be doing that job's work. */
+  #isMigration(service: ServiceJson): boolean {
+    const next = this.#services.find(({ replaced }) => replaced === service)?.spec
+    return isJob(service) || (next !== undefined && isJob({ ...service, Spec: next }))
+  }
+
   async #attempt(step: Step): Promise<void> {
     if (step.type === 'service') await this.#waitForPorts(step)
-    if (step.type === 'prune' && isJob(step.current) && !this.#isDryRun)
+    if (step.type === 'prune' && this.#isMigration(step.current) && !this.#isDryRun)
       await this.#waits.forMigration(step.current)
     // With Swarm's rules, Ctrl-C only ends the waits, and no gate opens afterwards.
     const { desired } = this.#plan
@@ -158,6 +164,9 @@ export class Executor {
       case 'prune':
         this.#context.print(`Removing service ${step.current.Spec.Name}`)
         return await this.#context.client.call('DELETE', `/services/${step.current.ID}`)
+      case 'prune-network':
+        this.#context.print(`Removing network ${step.spec.Name}, whose settings have changed`)
+        return await this.#context.client.call('DELETE', `/networks/${step.id}`)
       case 'network':
         this.#context.print(`Creating network ${step.spec.Name}`)
         return await this.#api.createNetwork(step.spec)

@@ -5,6 +5,7 @@
 import type { NetworkJson } from '../api/networks/network-json.ts'
 import type { ServiceJson } from '../api/services/service-json.ts'
 import type { DesiredService, DesiredStack } from '../api/stacks/deployment-json.ts'
+import type { VolumeListJson } from '../api/volumes/location-json.ts'
 import { ignoreStatus } from '../client/connection-errors.ts'
 import { filterQuery, type SwarmApi } from '../client/swarm-api.ts'
 import { PathError, type Path } from '../compose/errors.ts'
@@ -22,12 +23,15 @@ import { nextSpec, type SpecSources } from './next-spec.ts'
 import { SECRET_AND_CONFIG_KINDS, leftoverWarning, stackFilters } from './objects.ts'
 import { conflictsWith, portsOf, withoutPorts } from './port-conflicts.ts'
 import type { FileKind, ServiceStep, Step } from './steps.ts'
+import { needsNewMode, withReplacements } from './replacements.ts'
 
 export interface PlanSources extends Omit<SpecSources, 'ids'> {
   /** The stack's name. */
   readonly name: string
   /** The stack's current services. */
   readonly services: readonly ServiceJson[]
+  /** See `failingSince`. */
+  readonly failingSince: string | undefined
   /** Builds an error that names the file and line of the value at `path`. */
   readonly errorAt: (path: Path, message: string) => Error
 }
@@ -51,9 +55,13 @@ export class StackPlan implements SpecSources {
   readonly ownedLabels: PlanSources['ownedLabels']
   readonly errorAt: PlanSources['errorAt']
   readonly #api: SwarmApi
+  readonly #sources: PlanSources
+  /** The IDs of the services that must be removed before their network is. */
+  readonly #detached = new Set<string>()
 
   private constructor(api: SwarmApi, sources: PlanSources) {
     this.#api = api
+    this.#sources = sources
     this.name = sources.name
     this.desired = sources.desired
     this.ownedLabels = sources.ownedLabels
@@ -76,7 +84,8 @@ export class StackPlan implements SpecSources {
     const staying = prunes ? [] : plan.leftovers
     if (editedFrom !== undefined) plan.#restrictToEdits(staying)
     if (prunes) plan.#planRemovals(plan.leftovers)
-    if (isCompose) plan.#checkProject(staying)
+    if (isCompose) await plan.#checkProject(staying)
+    plan.#planReplacements()
     return plan
   }
 
@@ -96,12 +105,43 @@ export class StackPlan implements SpecSources {
     this.problems.push(this.errorAt(path, message))
   }
 
-  #checkProject(leftovers: readonly ServiceJson[]): void {
+  async #checkProject(leftovers: readonly ServiceJson[]): Promise<void> {
     if (leftovers.length > 0) this.warnings.add(leftoverWarning(leftovers))
+    let listing: Promise<VolumeListJson> | undefined
+    const listVolumes = (): Promise<VolumeListJson> =>
+      (listing ??= this.#api.client.request('GET /skein/volumes', { query: { size: '1' } }))
     for (const { spec, current, path } of this.steps.filter((step) => step.type === 'service')) {
-      const problems = current ? replacedVolumes(spec, current.Spec) : rivalWriters(spec, leftovers)
+      const problems = current
+        ? await replacedVolumes(listVolumes, spec, current.Spec)
+        : rivalWriters(spec, leftovers)
       for (const problem of problems) this.#report([...path, 'volumes'], problem)
     }
+  }
+
+  /** Whether the object was created after the last successful deployment of a Compose project. */
+  isFromFailure(createdAt: string): boolean {
+    const { failingSince: since = '' } = this.#sources
+    return this.desired.Compose && Date.parse(createdAt) >= Date.parse(since)
+  }
+
+  /** The labels that an operator has added would be lost. */
+  #canReplace({ CreatedAt, Spec: current }: ServiceJson): boolean {
+    const { Name: name } = current
+    const file = this.desired.Stages.flat().find(({ Name }) => Name === name)?.Spec
+    const isPruned = this.desired.Prune && this.leftovers.some(({ Spec }) => Spec.Name === name)
+    if (file === undefined) return isPruned
+    const added = addedLabels(file, current, this.ownedLabels[name])
+    return this.isFromFailure(CreatedAt) && Object.keys(added).length === 0
+  }
+
+  #planReplacements(): void {
+    const late = this.steps
+      .filter((step) => step.type === 'service')
+      .flatMap(({ spec, current }) =>
+        current && needsNewMode(spec, current.Spec) && this.#canReplace(current) ? current.ID : [],
+      )
+    const ids = { early: this.#detached, late: new Set(late) }
+    this.steps.splice(0, Infinity, ...withReplacements(this.steps, ids))
   }
 
   #planRemovals(leftovers: readonly ServiceJson[]): void {
@@ -128,6 +168,17 @@ export class StackPlan implements SpecSources {
 
   #compareNetwork(spec: NetworkSpec, current: NetworkJson, path: Path): void {
     const changes = networkChanges(spec, current)
+    const users = this.#sources.services.filter(({ Spec }) =>
+      Spec.TaskTemplate.Networks?.some(({ Target }) => Target === current.Id),
+    )
+    const canReplace =
+      this.isFromFailure(current.Created) && users.every((user) => this.#canReplace(user))
+    if (changes.length > 0 && canReplace) {
+      for (const { ID } of users) this.#detached.add(ID)
+      this.steps.push({ type: 'prune-network', path, spec, id: current.Id })
+      this.steps.push({ type: 'network', path, spec })
+      return
+    }
     if (changes.length > 0) {
       this.#report(
         path,

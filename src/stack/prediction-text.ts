@@ -80,7 +80,10 @@ export function changeSections(prediction: Prediction): ChangeSection[] {
   const unlisted = new Map(services.map((service) => [service.Name, service]))
   const sections = objects.map(
     ({ Action: action, Kind: kind, Name: name, Fields }): ChangeSection => {
-      const service = kind === 'service' ? unlisted.get(name) : undefined
+      // A service that is replaced appears twice.
+      const isLast =
+        objects.findLast((each) => each.Kind === kind && each.Name === name)?.Action === action
+      const service = kind === 'service' && isLast ? unlisted.get(name) : undefined
       if (service !== undefined) unlisted.delete(name)
       const tasks = service === undefined ? [] : taskLines(service)
       return { action, kind, name, fields: Fields.map(fieldLine), tasks }

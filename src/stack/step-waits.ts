@@ -19,6 +19,7 @@ import { fetchProgress, progressLine, type ServiceProgress } from './progress/pr
 import { watchServices, type Observation } from './progress/service-watch.ts'
 import { DeploymentStop, culpritOf, resultOf } from './result.ts'
 import { needsForcedRetry } from './stopped-services.ts'
+import { hasFailed } from '../api/problems/task-history.ts'
 
 /** How long to wait for `service_started`. The image may have to cross a slow link first. */
 const START_TIMEOUT_MS = 120_000
@@ -83,7 +84,11 @@ export class StepWaits {
             `Use \`skein service ps ${name}\` to see its tasks.`,
         )
       }
-      await this.#context.onWait({ For: 'dependency', Service: name })
+      await this.#context.onWait({
+        For: 'dependency',
+        Service: name,
+        ...yielding(false, [progress]),
+      })
     }
     this.#context.print('Interrupted; no longer waiting for dependencies')
   }
@@ -180,7 +185,10 @@ export class StepWaits {
     const { Name: name } = service.Spec
     if (this.#settings.Waits === 'none')
       return this.#context.warn(`Warning: --detach may stop ${name}, which has not finished.`)
-    this.#context.print(`Waiting for ${name} to finish: deploying now could stop it halfway`)
+    const stop = `To stop it: skein service rm ${name}`
+    this.#context.print(
+      `Waiting for ${name} to finish: deploying now could stop it halfway. ${stop}`,
+    )
     let last: ServiceProgress | undefined
     for await (const poll of this.#watch(service.ID, 'service_completed_successfully')) {
       last = poll.progress
@@ -188,8 +196,7 @@ export class StepWaits {
       if (poll.state === 'timed-out') {
         const seconds = this.#settings.TimeoutMs / 1000
         const reason = `Timed out. An earlier run of ${name} has not finished after ${seconds} s.`
-        const advice = `To wait longer, use --timeout. To stop it: skein service rm ${name}`
-        throw this.#stop(resultOf('timed-out', reason), [advice])
+        throw this.#stop(resultOf('timed-out', reason), [`To wait longer, use --timeout. ${stop}`])
       }
       await this.#context.onWait({ For: 'migration', Service: name })
     }
@@ -262,7 +269,7 @@ function waitOf(
 ): DeploymentWait {
   const operator = needsPromotion(progress.service) ? 'promotion' : 'canaries'
   const For = state === 'unpromoted' ? operator : usual
-  return { For, Service: progress.service.Spec.Name, ...(isExtended && { Yields: true }) }
+  return { For, Service: progress.service.Spec.Name, ...yielding(isExtended, [progress]) }
 }
 
 /** Describes the wait for all the services of a stack. */
@@ -270,8 +277,18 @@ export function convergenceWait({ state, isExtended, services }: Observation): D
   const canaries = services.filter(({ service }) => service.SkeinCanary !== undefined)
   const progress = canaries.find(({ service }) => needsPromotion(service)) ?? canaries[0]
   if (state !== 'unpromoted' || progress === undefined)
-    return { For: 'services', ...(isExtended && { Yields: true }) }
+    return { For: 'services', ...yielding(isExtended, services) }
   return waitOf({ state, isExtended, progress }, 'services')
+}
+
+/** A deployment whose tasks fail or have no node gives way, because the next may be the remedy. */
+function yielding(isExtended: boolean, services: readonly ServiceProgress[]): { Yields?: true } {
+  return isExtended || services.some(isStuck) ? { Yields: true } : {}
+}
+
+function isStuck({ isConverged, tasks, slots }: ServiceProgress): boolean {
+  const lacksNode = slots.some(({ Status }) => Status.State === 'pending' && Status.Err)
+  return !isConverged && (lacksNode || tasks.some(hasFailed))
 }
 
 function interruption(progress: ServiceProgress | undefined): DeploymentResult {

@@ -14,6 +14,7 @@ export type FileKind = (typeof SECRET_AND_CONFIG_KINDS)[number]
 export type Step = { readonly path: Path } & (
   | { readonly type: 'prune'; readonly current: ServiceJson }
   | { readonly type: 'network'; readonly spec: NetworkSpec }
+  | { readonly type: 'prune-network'; readonly id: string; readonly spec: NetworkSpec }
   | {
       readonly type: FileKind
       readonly spec: SecretOrConfigBody
@@ -35,6 +36,8 @@ export type Step = { readonly path: Path } & (
       /** Secrets and configs that do not exist yet have an empty ID. */
       readonly spec: ServiceSpec
       readonly current: ServiceJson | undefined
+      /** The service of this name that an earlier step removes. */
+      readonly replaced?: ServiceJson
     }
 )
 

@@ -5,15 +5,20 @@ import { SwarmApi } from '../client/swarm-api.ts'
 import type { DeployContext } from './deploy-context.ts'
 import { fetchProgress, type ServiceProgress } from './progress/progress-state.ts'
 import { nextForceUpdate } from '../client/service-changes.ts'
+import { delayMsIn } from '../store/specs/restart-backoff.ts'
 
 /** Retries a failed service. One that has succeeded may be a one-off task, so it is only named. */
 export async function retryIfStopped(context: DeployContext, id: string): Promise<void> {
   const api = new SwarmApi(context.client)
   const progress = at((await fetchProgress(api, [id])).services, 0)
   const { service, slots } = progress
-  if (isJob(service) || slots.length === 0 || !slots.every(hasEnded)) return
+  // This deployment may have removed the cause, such as a database that was missing.
+  const isBackingOff = slots.every(
+    ({ Status }) => Status.State === 'accepted' && delayMsIn(Status.Message) !== undefined,
+  )
+  if (isJob(service) || slots.length === 0 || !(isBackingOff || slots.every(hasEnded))) return
   const { Name: name, TaskTemplate: template } = service.Spec
-  if (needsForcedRetry(progress)) {
+  if (isBackingOff || needsForcedRetry(progress)) {
     context.print(`Restarting service ${name}, which has failed`)
     const TaskTemplate = { ...template, ForceUpdate: nextForceUpdate(template.ForceUpdate ?? 0) }
     await api.updateService(service, { ...service.Spec, TaskTemplate })

@@ -69,11 +69,15 @@ export async function validatePlan(
 }
 
 /** Builds an error that names the step's file and line, with advice where the daemon has none. */
-export function rejectionError({ errorAt }: StackPlan, rejection: Rejection): Error {
+export function rejectionError({ errorAt, leftovers }: StackPlan, rejection: Rejection): Error {
   if (rejection.lacksImage === true) {
     return errorAt([...rejection.step.path, 'image'], withoutOfflineAdvice(rejection.message))
   }
-  const message = `rejected by the daemon: ${rejection.message}${adviceFor(rejection)}`
+  const holder = leftovers.find(({ ID }) => rejection.message.includes(`(${ID})`))
+  const advice = holder
+    ? `; ${holder.Spec.Name} is no longer in the file, so add --prune to remove it`
+    : adviceFor(rejection)
+  const message = `rejected by the daemon: ${rejection.message}${advice}`
   return errorAt(rejection.step.path, message)
 }
 
@@ -145,6 +149,7 @@ async function askDaemon(
 
 function stepJson(step: Step, plan: StackPlan, requestOf: ServiceRequest): ApiStep {
   if (step.type === 'prune') return { Method: 'DELETE', Path: `/services/${step.current.ID}` }
+  if (step.type === 'prune-network') return { Method: 'DELETE', Path: `/networks/${step.id}` }
   if (step.type === 'network') return { Method: 'POST', Path: '/networks/create', Body: step.spec }
   const isService = step.type === 'release'
   const action = step.current === undefined ? 'create' : `${step.current.ID}/update`

@@ -166,6 +166,20 @@ testWithMounts('a volume with options stays mounted until its last container exi
   t.is(readFileSync(join(device, 'file'), 'utf8'), 'kept')
 })
 
+testWithMounts('a stack may change the options of a volume until they have worked', async (t) => {
+  const { dataDirectory, volumes, createPlan } = await createFixture(t)
+  const use = async (device: string): Promise<void> => {
+    const DriverConfig = { Options: { type: 'none', o: 'bind', device } }
+    const VolumeOptions = { DriverConfig, Labels: { 'com.docker.stack.namespace': 's' } }
+    const plan = await createPlan({ Source: 'disk', VolumeOptions })
+    await volumes.prepare(plan)
+    await volumes.release(plan.task.id)
+  }
+  await t.throwsAsync(use('/does/not/exist'), { code: 'RUNTIME_FAILED' })
+  await use(await mkdtemp(join(dataDirectory, 'disk')))
+  await t.throwsAsync(use('/does/not/exist'), { code: 'ALREADY_EXISTS' })
+})
+
 testWithMounts(
   'a failed mount reports the reason, and neither shows nor stores the password',
   async (t) => {

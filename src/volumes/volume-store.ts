@@ -23,7 +23,7 @@ import type { Logger } from '../base/log.ts'
 import { treeSize } from '../host/files/tree-size.ts'
 import { runCommand } from '../host/run-command.ts'
 import { SerialQueues } from '../base/serial-queue.ts'
-import type { MountSpec } from '../store/specs/spec.ts'
+import { type MountSpec, STACK_LABEL } from '../store/specs/spec.ts'
 import type { Backup } from '../store/tables/backups.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { isUnchangedCopy } from '../store/tables/volumes.ts'
@@ -73,6 +73,8 @@ export class VolumeStore implements NodeVolumes {
   /** Serialises changes to each volume, keyed by name. */
   readonly #queues = new SerialQueues()
   readonly #events: EventSink | undefined
+  /** The volumes with mounted storage that tasks have created, until a mount succeeds. */
+  readonly #neverMounted = new Set<string>()
 
   private constructor(components: Components, root: string, dataDirectory: string) {
     const { clock, log, mounter = new VolumeMounter(clock) } = components
@@ -165,6 +167,7 @@ export class VolumeStore implements NodeVolumes {
       const identity = await this.identities.read(name)
       await this.copies.beforeRemove(name)
       await this.#directories.delete(volume)
+      this.#neverMounted.delete(name)
       await this.copies.forget(name)
       this.identities.onRemoved(name, identity)
     })
@@ -262,6 +265,7 @@ export class VolumeStore implements NodeVolumes {
         if (!isExternalVolume(volume.options)) return
         await this.#onHostPathUsed(volume.options?.['device'])
         await this.#mounter.mount(volume, join(this.#root, '.records', `.${name}.mount`))
+        this.#neverMounted.delete(name)
       })
     }
   }
@@ -287,7 +291,25 @@ export class VolumeStore implements NodeVolumes {
     // that directory.
     if (existing !== undefined && !this.#directories.hasRecord(name)) return existing
     assertDriver(name, driver)
-    return this.#findOrCreate(name, { labels, options })
+    if (existing !== undefined && (await this.#mayCorrect(existing, { labels, options })))
+      return await this.#directories.create(name, { labels, options })
+    const volume = await this.#findOrCreate(name, { labels, options })
+    if (existing === undefined && isExternalVolume(options)) this.#neverMounted.add(name)
+    return volume
+  }
+
+  /** A stack may change options that have never worked, such as a server's misspelt address. */
+  async #mayCorrect(
+    volume: Volume,
+    { labels, options = {} }: Pick<VolumeRequest, 'labels' | 'options'>,
+  ): Promise<boolean> {
+    const stack = labels?.[STACK_LABEL]
+    if (stack === undefined || stack !== volume.labels?.[STACK_LABEL]) return false
+    if (!this.#neverMounted.has(volume.name) || !isExternalVolume(volume.options)) return false
+    if (isDeepStrictEqual({ ...volume.options }, { ...options })) return false
+    return (
+      volumeOptionProblem(options) === undefined && (await mountsIn(volume.mountpoint)).length === 0
+    )
   }
 
   /** Registers a standalone container as a user of its volumes, whether or not it is running. */

@@ -39,6 +39,7 @@ const SUPPORTED_ROUTES = [
   'DELETE /skein/services/{id}/rebalance',
   'POST /nodes/{id}/update',
   'POST /networks/create',
+  'DELETE /networks/{id}',
   'POST /secrets/create',
   'POST /secrets/{id}/update',
   'POST /configs/create',

@@ -18,6 +18,7 @@ import { hasStarted, historyOf } from './history.ts'
 import { withContent, type StoredRequest } from './request.ts'
 import { readPoint, savePoint } from './rollback-point.ts'
 import type { Run } from './run.ts'
+import { failingSince } from '../../stack/replacements.ts'
 
 export async function deployStack(
   run: Run,
@@ -60,11 +61,19 @@ function ports(specs: readonly ServiceSpec[]): string[] {
 async function runSteps(run: Run, request: StoredRequest, stack: DesiredStack): Promise<string[]> {
   const { api, store, name } = run
   const Files = stack.Files.map((file) => withContent(store, file))
+  const attempts = historyOf(store, name)
+    .filter(({ number }) => number < run.record.number)
+    .map(({ state, command, meta }) => ({
+      State: state,
+      Command: command,
+      CreatedAt: meta.createdAt,
+    }))
   const plan = await StackPlan.create(api, {
     name,
     desired: { ...stack, Files },
     services: await api.services(filterQuery(stackFilters(name))),
     ownedLabels: { ...run.ownedLabels },
+    failingSince: failingSince(attempts.toReversed()),
     errorAt: (path, message) => invalidArgument(locationOf(stack, path) + message),
   })
   const earlier = historyOf(store, name).findLast((each) => hasStarted(each) && each.id !== run.id)

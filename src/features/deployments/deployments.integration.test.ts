@@ -6,7 +6,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { until } from '../../base/testing/until.ts'
 import { ApiClient } from '../../client/connection.ts'
 import { historyOf } from './history.ts'
-import { QUICK, setUp, shop, withVersionOne } from './testing/world.ts'
+import { AFTER_MIGRATION, QUICK, setUp, shop, withVersionOne } from './testing/world.ts'
 
 test('the leader and its successor finish a detached deployment', async (t) => {
   const { deploy, fixture, image, finish, skein, problems, runs, files } = await withVersionOne(t)
@@ -298,4 +298,25 @@ test('a project may have any name that Compose accepts', async (t) => {
   t.regex(await skein('service ps s_eu.db'), /s_eu-db-71c2533d\.1/)
   await skein(`service rm s_${long}`)
   t.is(store.list('services').length, 1)
+})
+
+test('a corrected project replaces what a failed deployment has created', async (t) => {
+  const { deploy, swarm, store, service, finish, states, waitFor } = await setUp(t)
+  swarm.behaviours.set('bad:1', 'fail')
+  finish(1)
+  const migrate = { image: 'migrate:1' }
+  const app = { image: 'app:1', deploy: QUICK, depends_on: AFTER_MIGRATION, networks: ['back'] }
+  const bad = { image: 'bad:1', networks: ['back'] }
+  const first = deploy(
+    { services: { migrate, app: bad }, networks: { back: {} } },
+    'deploy --timeout 0',
+  )
+  await waitFor(() => store.list('tasks').some(({ status }) => status.state === 'failed'))
+  await deploy({ services: { migrate, app }, networks: { back: { internal: true } } }).end()
+  await first.end(1)
+  t.deepEqual(states(), ['superseded', 'succeeded'])
+  t.truthy(service('migrate')?.spec.Mode?.ReplicatedJob)
+  t.true(store.find('networks', 'name', 's_back')[0]?.spec.Internal)
+  const later = deploy({ services: { migrate, app }, networks: { back: {} } })
+  t.regex(await later.end(1), /these settings cannot be changed/)
 })

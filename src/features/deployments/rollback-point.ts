@@ -51,6 +51,7 @@ export async function savePoint(
 /** See `SavedStack.changes`. */
 function changeOf(step: Step): string {
   if (step.type === 'prune') return `remove service ${step.current.Spec.Name}`
+  if (step.type === 'prune-network') return `remove network ${step.spec.Name}`
   if (step.type === 'network') return `create network ${step.spec.Name}`
   const kind = step.type === 'secrets' || step.type === 'configs' ? nounOf(step.type) : 'service'
   return `${step.current === undefined ? 'create' : 'update'} ${kind} ${step.spec.Name}`

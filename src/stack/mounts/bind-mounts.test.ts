@@ -274,10 +274,17 @@ test('another source must not replace the volume of a data folder', async (t) =>
   const project = new Project(t)
   const specFor = async (mount: string) => at((await project.deploy({ w: [mount] })).specs, 0)
   const current = await specFor('./data:/d')
-  for (const mount of ['./data/:/d', './data:/e', './data:/d:ro'])
-    t.deepEqual(replacedVolumes(await specFor(mount), current), [])
+  const Name = current.TaskTemplate.ContainerSpec.Mounts?.[0]?.Source
+  const problems = async (mount: string, SizeBytes = 1): Promise<string> => {
+    const listing = { Volumes: [{ Name, SizeBytes }] as never, Warnings: [] }
+    return String(
+      await replacedVolumes(() => Promise.resolve(listing), await specFor(mount), current),
+    )
+  }
+  for (const mount of ['./data/:/d', './data:/e', './data:/d:ro']) t.is(await problems(mount), '')
+  t.is(await problems('../data:/d', 0), '')
   for (const mount of ['../data:/d', '/srv/data:/d'])
-    t.regex(replacedVolumes(await specFor(mount), current).join(), /is in volume s_data-/)
+    t.regex(await problems(mount), /is in volume s_data-/)
 })
 
 test('a data folder keeps its modification times', async (t) => {

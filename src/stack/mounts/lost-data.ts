@@ -16,12 +16,15 @@ import { dataMounts, mountOf, transferCommands } from './data-transfer.ts'
 import type { DataMount, Location, Transfer } from './data-transfer.ts'
 import { pathSurvey, type NodePaths } from './host-placement.ts'
 import { fittedName } from '../../store/specs/object-names.ts'
+import { isEmptyVolume } from './data-conflicts.ts'
 
 interface Deployment {
   readonly stack: string
   readonly steps: readonly ServiceStep[]
   /** Whether the commands will be run after the deployment, instead of before it. */
   readonly proceeds: boolean
+  /** Whether only failed deployments have run the service, so that its volumes may be unused. */
+  readonly isUnproven: (step: ServiceStep) => boolean
 }
 
 interface Facts extends Deployment {
@@ -37,11 +40,12 @@ interface Finding {
 
 /** Returns warnings, which may have several lines. @throws ApiError */
 export async function lostDataWarnings(api: SwarmApi, deployment: Deployment): Promise<string[]> {
-  const { steps } = deployment
+  const { steps, isUnproven } = deployment
   const added = [...new Set(steps.flatMap(addedVolumes).map(({ source }) => source))]
   if (added.length === 0 && steps.flatMap(changedMounts).length === 0) return []
+  const query = steps.filter(isUnproven).flatMap(changedMounts).length > 0 ? { size: '1' } : {}
   const [listing, services, nodes] = await Promise.all([
-    api.client.request('GET /skein/volumes').catch(ignoreStatus(404)),
+    api.client.request('GET /skein/volumes', { query }).catch(ignoreStatus(404)),
     api.services(),
     added.length === 0 ? [] : pathSurvey(api)({ path: [], constraint: [], volume: added }),
   ])
@@ -54,7 +58,9 @@ export async function lostDataWarnings(api: SwarmApi, deployment: Deployment): P
       return !exists(facts, source) && !changed.some((old) => old.target === target)
     })
     return [
-      ...changed.flatMap((old) => findChange(facts, step.spec, old) ?? []),
+      ...changed
+        .filter((old) => !isUnproven(step) || !isEmptyVolume(listing, old))
+        .flatMap((old) => findChange(facts, step.spec, old) ?? []),
       ...empty.flatMap((mount) => findNamesake(facts, step, mount) ?? []),
     ]
   })
