@@ -8,7 +8,7 @@ import { BUILDKIT_FIELDS, buildKitOptions, type BuildKitOptions } from './buildk
 import { PathError, type Path } from './errors.ts'
 import * as field from './fields.ts'
 import type { LoadedStack, Stack } from './load.ts'
-import { extraHosts, ulimits } from './service-schema.ts'
+import { extraHosts, ulimits, type Service } from './service-schema.ts'
 import { buildUlimits } from './specs/container-spec.ts'
 import { absolutePath, contextPath, isRemoteContext } from './specs/resolve-content.ts'
 
@@ -76,6 +76,13 @@ const buildSection = field.mapping({
   ...Object.fromEntries(IGNORED.map((name) => [name, z.unknown()])),
 })
 
+const buildPaths = z
+  .object({ context: field.text, dockerfile: field.text, dockerfile_inline: field.text })
+  .partial()
+
+/** The names that are tried, in this order, if no Dockerfile is specified. */
+export const DOCKERFILE_NAMES = ['Dockerfile', 'dockerfile', 'Containerfile']
+
 /** Names the image of each service that has `build` but no `image`, as Compose does. */
 export function withBuiltImageNames(stack: Stack, stackName: string): Stack {
   const services = Object.entries(stack.services).map(([name, service]) => {
@@ -128,6 +135,23 @@ export function serviceBuilds(
       { service, image, tags: section.tags ?? [], recipe, ignored, needsBuildKit, constraints },
     ]
   })
+}
+
+/** Returns the path of a service's local context or Dockerfile, if that does not exist. */
+export function missingSource(loaded: LoadedStack, build: Service['build']): string | undefined {
+  const {
+    context = '.',
+    dockerfile,
+    dockerfile_inline: inline,
+  } = buildPaths.safeParse(build).data ?? {}
+  const { access, variables } = loaded
+  const directory = contextPath(context, loaded)
+  if (build === undefined || isRemoteContext(directory)) return undefined
+  const isMissing = (path: string): boolean => access.kindOf(path) === undefined
+  if (isMissing(directory)) return directory
+  const names = dockerfile ? [dockerfile] : DOCKERFILE_NAMES
+  const paths = names.map((name) => absolutePath(name, { directory, variables }))
+  return inline === undefined && paths.every(isMissing) ? paths[0] : undefined
 }
 
 type BuildSection = z.output<typeof buildSection>

@@ -74,8 +74,7 @@ export const deploy: Command = withDryRun({
     const options = { ...parsed, edits, needsImages: parsed.resolveImage !== 'never' }
     context.console.write(`Deploying ${name} from ${files.join(', ')}\n`)
     for (const notice of loaded.notices) context.console.writeError(`${notice}\n`)
-    const hasBuilds = Object.values(loaded.stack.services).some(({ build }) => build !== undefined)
-    const withBuild = hasBuilds && !args.has('build') ? args.withFlag('build') : args
+    const withBuild = args.has('build') ? args : args.withFlag('build')
     // All phases share one signal, so that a Ctrl-C between two of them is not lost.
     let signal: AbortSignal | undefined
     const interruption = (): AbortSignal => (signal ??= context.interruption())

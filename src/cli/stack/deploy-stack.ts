@@ -11,7 +11,7 @@ import type { DeployContext } from '../../stack/deploy-context.ts'
 import { Deployment, type DeployOptions } from '../../stack/deployment.ts'
 import { checkStackName } from '../../stack/objects.ts'
 import { followDeployment } from './progress.ts'
-import { checkUnbuiltImages } from './unbuilt-images.ts'
+import { checkUnbuiltImages, withoutAbsentBuilds } from './unbuilt-images.ts'
 import { featureHooks } from '../commands.ts'
 import { at } from '../../base/assert.ts'
 import { printChanges } from './preview.ts'
@@ -57,16 +57,21 @@ export async function deployStack(
   loaded: LoadedStack,
   options: DeployOptions,
 ): Promise<number> {
+  const reporting = withReporting(context)
+  const isCompose = loaded.stack.dialect === 'compose'
   const named = { ...loaded, stack: withBuiltImageNames(loaded.stack, options.name) }
-  const prepareBuilds = args.flag('build') ? at(featureHooks('prepareBuilds'), 0) : undefined
-  const builder = parseBuilder(args) ?? (loaded.stack.dialect === 'compose' ? 'auto' : undefined)
+  if (isCompose && args.flag('build'))
+    named.stack = await withoutAbsentBuilds(reporting, loaded, named.stack, options)
+  const hasBuilds = Object.values(named.stack.services).some(({ build }) => build !== undefined)
+  const mustBuild = args.flag('build') && (hasBuilds || !isCompose)
+  const prepareBuilds = mustBuild ? at(featureHooks('prepareBuilds'), 0) : undefined
+  const builder = parseBuilder(args) ?? (isCompose ? 'auto' : undefined)
   const builds = await prepareBuilds?.(context, named, { quiet: args.flag('quiet'), builder })
-  if (builds === undefined) await checkUnbuiltImages(context, loaded, named.stack)
+  if (!args.flag('build')) await checkUnbuiltImages(context, loaded, named.stack)
   const prepareSigning = args.flag('sign') ? at(featureHooks('prepareSigning'), 0) : undefined
   const sign = await prepareSigning?.(context, args, { stack: named.stack, builds })
-  const reporting = withReporting(context)
   const beforeChanges = async (plan: StackPlan): Promise<void> => {
-    if (loaded.stack.dialect === 'compose' && !args.flag('quiet') && !options.isDryRun)
+    if (isCompose && !args.flag('quiet') && !options.isDryRun)
       await printChanges(reporting, named, { ...options, builds })
     await takePrecautions(context, plan, options)
   }

@@ -1,8 +1,11 @@
-/** Handles the `build` sections of a stack that is deployed without `--build`. */
+/** Handles the `build` sections that a deployment does not build. */
 import type { LoadedStack, Stack } from '../../compose/load.ts'
 import { ApiError } from '../../client/connection.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 import type { CommandContext } from '../parser/command.ts'
+import type { DeployContext } from '../../stack/deploy-context.ts'
+import type { DeployOptions } from '../../stack/deployment.ts'
+import { missingSource } from '../../compose/builds.ts'
 
 /**
  * Says that nothing is built. A service without `image` needs the result of an earlier build: its
@@ -30,4 +33,43 @@ export async function checkUnbuiltImages(
   if (services.length === 0) return
   const names = services.map(([name]) => name).join(', ')
   console.writeError(`Using the existing images for ${names}. Pass --build to build them first.\n`)
+}
+
+/**
+ * Published projects often keep the `build` section of an image that is ready to pull. Returns
+ * `named` without the sections whose sources are absent.
+ * @throws INVALID_ARGUMENT if such a service's image is not available either
+ */
+export async function withoutAbsentBuilds(
+  context: DeployContext,
+  loaded: LoadedStack,
+  named: Stack,
+  { registryAuth }: Pick<DeployOptions, 'registryAuth'>,
+): Promise<Stack> {
+  const services = { ...named.services }
+  const entries = Object.entries(services).map(([name, { build, ...service }]) => {
+    return { name, service, isBuilt: build !== undefined, missing: missingSource(loaded, build) }
+  })
+  const built = entries.filter(({ isBuilt, missing }) => isBuilt && missing === undefined)
+  for (const { name, service, missing } of entries) {
+    if (missing === undefined) continue
+    const { image = '' } = service
+    const report = (text: string): Error => loaded.errorAt(['services', name, 'build'], text)
+    // A generated name must not be looked up in a registry.
+    const area = loaded.stack.services[name]?.image ? 'distribution' : 'images'
+    try {
+      if (!built.some((other) => other.service.image === image)) {
+        const headers = registryAuth?.(image) ?? {}
+        await context.client.call('GET', `/${area}/${encodeURIComponent(image)}/json`, { headers })
+      }
+    } catch (error) {
+      if (!(error instanceof ApiError) || error.status !== 404) throw error
+      throw report(
+        `${missing} does not exist, and the image is not available either: ${error.message}`,
+      )
+    }
+    context.warn(report(`${missing} does not exist, so the existing image is deployed`).message)
+    services[name] = service
+  }
+  return { ...named, services }
 }

@@ -8,6 +8,7 @@ import { CommandError } from '../../../cli/parser/command.ts'
 import { packDirectory, packFiles, type ExtraFiles } from './context-archive.ts'
 import { IgnoreRules } from '../../../compose/ignore-rules.ts'
 import { readPast } from '../../../base/bounded-read.ts'
+import { DOCKERFILE_NAMES } from '../../../compose/builds.ts'
 
 /** A build context that is ready to be sent. */
 export interface BuildContext {
@@ -37,8 +38,6 @@ export type BuildSource = BuildContext | { readonly location: SourceLocation }
 type Dockerfile = string | Uint8Array
 
 const IGNORE_FILE = '.dockerignore'
-/** The names that are tried, in this order, if no Dockerfile is specified. */
-const DEFAULT_NAMES = ['Dockerfile', 'dockerfile', 'Containerfile'] as const
 /** The name in the archive of a Dockerfile that is added to the context. */
 const ADDED_DOCKERFILE = '.dockerfile.skein'
 
@@ -117,7 +116,9 @@ function checkDirectory(directory: string): void {
 }
 
 function defaultDockerfile(directory: string): string {
-  const found = DEFAULT_NAMES.map((name) => join(directory, name)).find((path) => existsSync(path))
+  const found = DOCKERFILE_NAMES.map((name) => join(directory, name)).find((path) =>
+    existsSync(path),
+  )
   if (found !== undefined) return found
   throw new CommandError(`build context ${directory}: no file named Dockerfile`)
 }

@@ -511,6 +511,21 @@ function deployProject(directory: string, ...flags: readonly string[]): string[]
   return ['deploy', '-d', '-f', join(directory, 'compose.yaml'), ...flags, 'shop']
 }
 
+test('deploy uses an available image if its sources are absent', async (t) => {
+  const daemon = await TestDaemon.start(t)
+  const attempt = (services: string) =>
+    daemon.skein(deployProject(folder(t, { 'compose.yaml': `services: {${services}}` })))
+  const found = await attempt(
+    'a: {image: web:1, build: .}, b: {image: web:1, build: {context: b, ssh: [x]}}',
+  )
+  t.is(found.exitCode, 0)
+  t.regex(found.err, /a\.build: .*Dockerfile does not exist, so the existing image is deployed/)
+  for (const service of ['{image: other:1, build: .}', '{build: .}']) {
+    const { err } = await attempt(`a: ${service}`)
+    t.regex(err, /:1: .*Dockerfile does not exist, and the image is not available either/)
+  }
+})
+
 test('deploy builds on the node if Docker cannot build, and says why', async (t) => {
   const daemon = await TestDaemon.start(t)
   const directory = folder(t, { Dockerfile: '', 'compose.yaml': 'services: {a: {build: .}}' })
