@@ -119,7 +119,7 @@ export class StackPlan implements SpecSources {
   }
 
   /** Whether the object was created after the last successful deployment of a Compose project. */
-  isFromFailure(createdAt: string): boolean {
+  #isFromFailure(createdAt: string): boolean {
     const { failingSince: since = '' } = this.#sources
     return this.desired.Compose && Date.parse(createdAt) >= Date.parse(since)
   }
@@ -131,7 +131,7 @@ export class StackPlan implements SpecSources {
     const isPruned = this.desired.Prune && this.leftovers.some(({ Spec }) => Spec.Name === name)
     if (file === undefined) return isPruned
     const added = addedLabels(file, current, this.ownedLabels[name])
-    return this.isFromFailure(CreatedAt) && Object.keys(added).length === 0
+    return this.#isFromFailure(CreatedAt) && Object.keys(added).length === 0
   }
 
   #planReplacements(): void {
@@ -172,7 +172,7 @@ export class StackPlan implements SpecSources {
       Spec.TaskTemplate.Networks?.some(({ Target }) => Target === current.Id),
     )
     const canReplace =
-      this.isFromFailure(current.Created) && users.every((user) => this.#canReplace(user))
+      this.#isFromFailure(current.Created) && users.every((user) => this.#canReplace(user))
     if (changes.length > 0 && canReplace) {
       for (const { ID } of users) this.#detached.add(ID)
       this.steps.push({ type: 'prune-network', path, spec, id: current.Id })

@@ -5,6 +5,7 @@ import {
   anchoredPathOf,
   deployedSubpathOf,
   isSystemPath,
+  archiveOf,
 } from '../../store/specs/compose-mounts.ts'
 import { isExternalVolume } from '../../store/specs/local-volume.ts'
 import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
@@ -26,6 +27,8 @@ export interface DataMount extends Location {
   readonly isImplied: boolean
   /** Whether the service sees all of `source`, and keeps this data nowhere else. */
   readonly isWhole: boolean
+  /** Whether it is the volume of a project's data folder. */
+  readonly isFolder: boolean
 }
 
 /** Where each replica has its own volume, the result names that of the first replica. */
@@ -38,7 +41,8 @@ export function dataMounts(spec: ServiceSpec | undefined): DataMount[] {
     const subpath = deployedSubpathOf(mount) ?? options?.Subpath ?? ''
     const isImplied = name.startsWith(`${spec.Name}-`) && name.endsWith(SLOT)
     const isWhole = subpath === '' && (name === source || replicasOf(spec) <= 1)
-    return { type, source, target, subpath, isImplied, isWhole, isWritable: !mount.ReadOnly }
+    const [isWritable, isFolder] = [!mount.ReadOnly, archiveOf(mount) !== undefined]
+    return { type, source, target, subpath, isImplied, isWhole, isWritable, isFolder }
   })
 }
 

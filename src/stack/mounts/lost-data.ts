@@ -23,8 +23,6 @@ interface Deployment {
   readonly steps: readonly ServiceStep[]
   /** Whether the commands will be run after the deployment, instead of before it. */
   readonly proceeds: boolean
-  /** Whether only failed deployments have run the service, so that its volumes may be unused. */
-  readonly isUnproven: (step: ServiceStep) => boolean
 }
 
 interface Facts extends Deployment {
@@ -40,10 +38,10 @@ interface Finding {
 
 /** Returns warnings, which may have several lines. @throws ApiError */
 export async function lostDataWarnings(api: SwarmApi, deployment: Deployment): Promise<string[]> {
-  const { steps, isUnproven } = deployment
+  const { steps } = deployment
   const added = [...new Set(steps.flatMap(addedVolumes).map(({ source }) => source))]
   if (added.length === 0 && steps.flatMap(changedMounts).length === 0) return []
-  const query = steps.filter(isUnproven).flatMap(changedMounts).length > 0 ? { size: '1' } : {}
+  const query = steps.flatMap(changedMounts).some(({ isFolder }) => isFolder) ? { size: '1' } : {}
   const [listing, services, nodes] = await Promise.all([
     api.client.request('GET /skein/volumes', { query }).catch(ignoreStatus(404)),
     api.services(),
@@ -59,7 +57,7 @@ export async function lostDataWarnings(api: SwarmApi, deployment: Deployment): P
     })
     return [
       ...changed
-        .filter((old) => !isUnproven(step) || !isEmptyVolume(listing, old))
+        .filter((old) => !(old.isFolder && isEmptyVolume(listing, old)))
         .flatMap((old) => findChange(facts, step.spec, old) ?? []),
       ...empty.flatMap((mount) => findNamesake(facts, step, mount) ?? []),
     ]

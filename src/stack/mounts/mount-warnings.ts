@@ -2,25 +2,22 @@
 import { SwarmApi } from '../../client/swarm-api.ts'
 import type { DeployContext } from '../deploy-context.ts'
 import type { StackPlan } from '../plan.ts'
-import type { ServiceStep } from '../steps.ts'
 import { dockerSocketWarnings } from './docker-socket.ts'
 import { lostDataWarnings } from './lost-data.ts'
 
 /** `proceeds` says whether the deployment continues before the user can act. @throws ApiError */
 export async function mountWarnings(
   { client }: Pick<DeployContext, 'client'>,
-  plan: StackPlan,
+  { name: stack, steps: all }: StackPlan,
   { proceeds }: { readonly proceeds: boolean },
 ): Promise<{ readonly warnings: readonly string[]; readonly losesData: boolean }> {
   const api = new SwarmApi(client)
-  const steps = plan.steps
+  const steps = all
     .filter((step) => step.type === 'service')
     .map((step) => ({ ...step, current: step.current ?? step.replaced }))
-  const isUnproven = ({ current }: ServiceStep): boolean =>
-    plan.isFromFailure(current?.CreatedAt ?? '')
   const [sockets, losses] = await Promise.all([
     dockerSocketWarnings(api, steps),
-    lostDataWarnings(api, { stack: plan.name, steps, proceeds, isUnproven }),
+    lostDataWarnings(api, { stack, steps, proceeds }),
   ])
   return { warnings: [...sockets, ...losses], losesData: losses.length > 0 }
 }
