@@ -13,6 +13,7 @@ import { loadProject } from '../../src/compose/project.ts'
 import { buildServiceSpec } from '../../src/compose/specs/service-spec.ts'
 import { nameInSwarm } from '../../src/compose/stack-names.ts'
 import { dependenciesOf } from '../../src/compose/start-order.ts'
+import { fittedName } from '../../src/store/specs/object-names.ts'
 import { publicationsOf } from '../../src/store/specs/published-addresses.ts'
 import { expandVariable } from '../../src/store/specs/task-templates.ts'
 import { sampleValues } from '../../src/store/specs/template-checks.ts'
@@ -110,7 +111,7 @@ function composeMeaning(config: Config): object {
     const { cpus = 0, memory } = deploy.resources?.limits ?? {}
     const dependencies = entries(service.depends_on).filter(([other]) => other in config.services)
     const networks = entries(service.networks).map(([key, network]) =>
-      line(config.networks[key].name, ...sorted(network?.aliases)),
+      line(fittedName('networks', config.networks[key].name), ...sorted(network?.aliases)),
     )
     const secrets = service.secrets?.map((entry) => {
       const { name: secret, file } = config.secrets[entry.source]

@@ -285,7 +285,8 @@ function toScalar(node: YamlScalar, location: SourceLocation): Omit<Leaf, 'kind'
     throw sourceError(location, 'binary values are not supported')
   }
   const isText = node.type !== 'PLAIN' || /(?:^!!|:)str$/.test(node.tag ?? '')
-  if (isText && !/(?:^!!|:)(?:int|float|bool)$/.test(node.tag ?? '')) return { value: text, text }
+  if (isText && !/(?:^!!|:)(?:int|float|bool|null)$/.test(node.tag ?? ''))
+    return { value: text, text }
   const scalar = parsePlainScalar(text)
   const isChanged = typeof scalar.value === 'number' && scalar.text !== text
   const isAmbiguous =

@@ -2,6 +2,7 @@
  * Assembles a service's environment after all files have been merged, so that `environment` takes
  * precedence over `env_file` whichever stack file each comes from.
  */
+import { isAbsolute, relative } from 'node:path'
 import { ownValue } from '../base/reserved-key.ts'
 import { PathError } from './errors.ts'
 import type { FileAccess } from './file-access.ts'
@@ -82,7 +83,8 @@ function readFiles(
   // In Compose, a reference in a file of labels sees only labels, and prefers an earlier file's.
   const isLabels = key === 'label_file'
   const { variables, expand } = isLabels ? { variables: {}, expand: undefined } : scope
-  for (const [file, { required, format }] of listedFiles(files, scope)) {
+  for (const { path = '', required, format } of listedFiles(files, scope)) {
+    const file = absolutePath(path, scope)
     if (scope.access.kindOf(file) === undefined) {
       if (required === false) continue
       throw new PathError(['services', name, key], `file not found: ${file}`)
@@ -105,16 +107,16 @@ function readFiles(
   return Object.fromEntries(found)
 }
 
-/** Compose reads a file that is listed twice only at its first position. */
+/** Compose reads a file only at its first position, unless its path is spelled differently. */
 function listedFiles(
   files: readonly EnvironmentFile[],
   scope: Scope,
-): Iterable<readonly [string, Exclude<EnvironmentFile, string>]> {
-  const listed = files.map((entry) => {
-    const options = typeof entry === 'string' ? { path: entry } : entry
-    return [absolutePath(options.path ?? '', scope), options] as const
-  })
-  return scope.dialect === 'compose' ? new Map(listed) : listed
+): Exclude<EnvironmentFile, string>[] {
+  const listed = files.map((entry) => (typeof entry === 'string' ? { path: entry } : entry))
+  const spelling = (path = ''): string =>
+    isAbsolute(path) ? relative(scope.directory, path) : path
+  if (scope.dialect !== 'compose') return listed
+  return [...new Map(listed.map((entry) => [spelling(entry.path), entry])).values()]
 }
 
 function definedValues(environment: Environment): Variables {
