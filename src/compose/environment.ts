@@ -83,7 +83,7 @@ function readFiles(
   // In Compose, a reference in a file of labels sees only labels, and prefers an earlier file's.
   const isLabels = key === 'label_file'
   const { variables, expand } = isLabels ? { variables: {}, expand: undefined } : scope
-  for (const { path = '', required, format } of listedFiles(files, scope)) {
+  for (const { path, required, format } of listedFiles(files, scope)) {
     const file = absolutePath(path, scope)
     if (scope.access.kindOf(file) === undefined) {
       if (required === false) continue
@@ -111,9 +111,11 @@ function readFiles(
 function listedFiles(
   files: readonly EnvironmentFile[],
   scope: Scope,
-): Exclude<EnvironmentFile, string>[] {
-  const listed = files.map((entry) => (typeof entry === 'string' ? { path: entry } : entry))
-  const spelling = (path = ''): string =>
+): (Exclude<EnvironmentFile, string> & { readonly path: string })[] {
+  const listed = files.map((entry) =>
+    typeof entry === 'string' ? { path: entry } : { path: '', ...entry },
+  )
+  const spelling = (path: string): string =>
     isAbsolute(path) ? relative(scope.directory, path) : path
   if (scope.dialect !== 'compose') return listed
   return [...new Map(listed.map((entry) => [spelling(entry.path), entry])).values()]

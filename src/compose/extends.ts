@@ -15,6 +15,8 @@ import { errorAtPath, type StackSource } from './stack-source.ts'
 interface ServiceReader {
   /** The services of the files that this one includes, which are already complete. */
   readonly included: Readonly<Record<string, Service>>
+  /** The context of a `build` without one in an extended file. Undefined means the project's. */
+  readonly defaultContext: string | undefined
   exists(file: string): boolean
   /** Reads one service from a file. The file's other services need not be valid. */
   read(file: string, service: string): readonly StackSource[]
@@ -40,7 +42,7 @@ export function extendedServices(
 ): Record<string, Service> {
   const services = Object.keys(source.content.services ?? {}).map((name) => {
     const chain = chainOf({ name, source, scope, isBaseFile: false }, reader)
-    const service = chain.reduceRight((base, link) => inherit(base, link, reader.included), {})
+    const service = chain.reduceRight((base, link) => inherit(base, link, reader), {})
     return [name, service] as const
   })
   return Object.fromEntries(services)
@@ -91,10 +93,10 @@ function readBase(
 }
 
 /** A service that an included file defines too has that definition between its base and its own. */
-function inherit(base: Service, link: Link, included: ServiceReader['included']): Service {
+function inherit(base: Service, link: Link, { included, defaultContext }: ServiceReader): Service {
   const { extends: _extends, ...declared } = serviceOf(link) ?? {}
   const resolved = resolvePaths({ services: { [link.name]: declared } }, link.scope)
-  const own = link.isBaseFile ? withAbsolutePaths(resolved, link.scope) : resolved
+  const own = link.isBaseFile ? withAbsolutePaths(resolved, link.scope, defaultContext) : resolved
   // A tag on the whole service applies to earlier files, not to the service's base.
   const cleared = link.source.cleared.filter((path) => path.length > 2)
   const isReplaced = link.source.cleared.some((path) =>

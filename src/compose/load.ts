@@ -176,13 +176,16 @@ class Loader {
         if (name.startsWith('x-')) this.extensions[name] = toTypedData(value)
       }
       const included = this.#loadIncludes(source, scope)
-      const { services: own = {} } = source.content
+      // Compose merges an included service with its namesake before it resolves `extends`.
+      const { services: bases = {} } = dialect === 'compose' ? included : {}
       const others = Object.entries(included.services ?? {}).filter(
-        ([name]) => !Object.hasOwn(own, name),
+        ([name]) =>
+          !Object.hasOwn(bases, name) || !Object.hasOwn(source.content.services ?? {}, name),
       )
       merged = mergeFiles(merged, { ...included, services: Object.fromEntries(others) }, [])
       const services = extendedServices(source, scope, {
-        included: included.services ?? {},
+        included: bases,
+        defaultContext: dialect === 'compose' ? undefined : '.',
         exists: (file) => access.kindOf(file) !== undefined,
         read: (file, service) => readStackSources(file, reading, service),
       })

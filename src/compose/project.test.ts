@@ -84,6 +84,8 @@ test('the forms that Compose accepts have the meaning that it gives them', (t) =
     '.env': 'SET={"a":1}\nPLAIN=a\\$SET\t# b',
     'base.yaml': 'services: {base: {user: app}}',
     'compose.override.yaml': '# Nothing yet.',
+    'a.env': 'A=$OWN\nSET=file',
+    'b.env': 'B=$SET',
   }
   const cases = {
     'command: [\n    "a",\n"b"\n    ]': { command: ['a', 'b'] },
@@ -94,6 +96,10 @@ test('the forms that Compose accepts have the meaning that it gives them', (t) =
     'user: $PLAIN': { user: 'a\\{"a":1}\t# b' },
     'user: a\n---\nservices: {web: {user: b}}': { user: 'b' },
     'extends: base\ninclude: [base.yaml]': { user: 'app' },
+    'env_file: [a.env, b.env]\n    environment: [OWN=1]': { environment: { A: '1', B: '{"a":1}' } },
+    'label_file: b.env': { labels: { B: '' } },
+    'volumes: [/a:/x, /b:/x]': { volumes: [{ source: '/b' }] },
+    'dns: $UNSET\n    extra_hosts: ["a=[::1]"]': { dns: [], extra_hosts: ['a:::1'] },
     'stop_grace_period: 1w.5d': { stop_grace_period: 180 * 3600e9 },
     'deploy: {restart_policy: {condition: unless-stopped}}': {
       deploy: { restart_policy: { condition: 'any' } },

@@ -53,7 +53,7 @@ export function isRemoteContext(context: string): boolean {
 /**
  * Resolves the build contexts and `env_file` paths of a file that is included or extended. Those of
  * other files stay as they were written, which is how `docker stack config` prints them.
- * @param defaultContext replaces a missing context, which an extended file leaves to the project
+ * @param defaultContext replaces a missing context
  */
 export function withAbsolutePaths(
   content: StackFile,
