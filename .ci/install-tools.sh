@@ -15,7 +15,7 @@ has_docker_py() { /usr/bin/python3 -c 'import docker' 2>/dev/null; }
 install_packages() { DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@"; }
 from_conda=(cosign actionlint traefik grpcurl)
 if has_all docker docker-compose docker-registry skopeo buildah prometheus promtool prometheus-alertmanager chromium &&
-  has_all containerd journalctl keepalived restic runsc sshd swtpm tpm2_create pebble debootstrap &&
+  has_all containerd journalctl keepalived restic runsc sshd swtpm tpm2_create pebble debootstrap openvpn dnsmasq &&
   has_all mkfs.xfs mkfs.btrfs &&
   has_postgres && has_docker_py && { has_all "${from_conda[@]}" || ! has micromamba; }; then
   exit 0
@@ -38,9 +38,10 @@ unpack() {
 }
 
 apt-get update -qq
-for program in skopeo buildah restic keepalived pebble debootstrap; do
+for program in skopeo buildah restic keepalived pebble debootstrap openvpn; do
   has $program || install_packages $program
 done
+has dnsmasq || install_packages dnsmasq-base
 has_all mkfs.xfs mkfs.btrfs || install_packages xfsprogs btrfs-progs
 has_docker_py || install_packages python3-docker
 if ! has_postgres; then

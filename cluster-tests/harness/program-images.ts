@@ -99,6 +99,11 @@ export function webServerImage(): LayerImage {
   })
 }
 
+export function toolsImage(...names: readonly string[]): LayerImage {
+  const programs = names.map((name) => locate(name))
+  return buildImage({ programs, config: { Env: [searchPath(...programs)] } })
+}
+
 /** The image of a language runtime, such as `bun` or `node`. */
 export function runtimeImage(name: string): LayerImage {
   const program = name === 'node' ? process.execPath : locate(name)

@@ -105,6 +105,7 @@ export const TOO_LONG_FOR_SLICE: readonly string[] = named(
   'on-demand/rollout',
   'on-demand/schedule-failover',
   'on-demand/simulated-swarm',
+  'on-demand/single-host-apps',
   'on-demand/sparse-mesh',
   'on-demand/standby-branches',
   // These first download or build large programs.

@@ -152,6 +152,7 @@ export class Agent {
       balancers,
       volumes,
       volumeLocks: new VolumeLocks(store),
+      nodeTasks: { list: () => this.tasks(), onChange: this.onChange },
       directories: this.#directories,
       slots: this.#slots,
       startSlots: new Semaphore(START_CONCURRENCY_DEFAULT),

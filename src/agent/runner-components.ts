@@ -10,6 +10,7 @@ import type { WatchComponents } from './task-watch.ts'
 import type { VolumeLocks } from './volume-locks.ts'
 import type { LimitationReporter } from '../store/tables/node-limitations.ts'
 import type { DiskWatch } from '../host/disk-watch.ts'
+import type { Subscribe } from '../base/listeners.ts'
 
 /** The agent's dependencies and callbacks for a runner. */
 export interface RunnerComponents extends WatchComponents {
@@ -26,6 +27,8 @@ export interface RunnerComponents extends WatchComponents {
   readonly volumes?: TaskVolumes | undefined
   /** Omit this for standalone containers, which have no slots. */
   readonly volumeLocks?: VolumeLocks
+  /** Omit this for standalone containers, which join other networks by themselves. */
+  readonly nodeTasks?: NodeTasks
   /** Rejects if a task's host-mode ports are unavailable. If omitted, they are not checked. */
   readonly checkHostPorts?: ((task: Task) => Promise<void>) | undefined
   /** Creates a task's observer. `readTask` returns the task with its current status. */
@@ -54,6 +57,11 @@ export interface RunnerComponents extends WatchComponents {
    * `RestartState`, this run is discarded and the task runs again under the same ID.
    */
   onEnded(runner: TaskRun): Promise<RestartState | undefined>
+}
+
+export interface NodeTasks {
+  list(): readonly Task[]
+  readonly onChange: Subscribe
 }
 
 /** Why a task may not start, although the leader wants it to run. */

@@ -25,6 +25,9 @@
  * A task stays PREPARING until its devices are plugged in, and ends in SHUTDOWN if one of them
  * changes (`devices/device-guard.ts`).
  *
+ * A task that uses another one's network stack stays READY until that one runs, and ends in
+ * SHUTDOWN when it stops (`network-owner.ts`).
+ *
  * An attempt starts from what is on disk and in the kernel, so it works the same way after a crash:
  * a running container is adopted untouched. Source: swarmkit `agent/exec/controller.go`,
  * `design/task_model.md`.
@@ -51,6 +54,7 @@ import type { TaskProgress } from './task-progress.ts'
 import { NS_PER_MS } from '../base/numbers.ts'
 import { waitingForDisk } from './disk-wait.ts'
 import { GateGuard } from './gate-guard.ts'
+import { NetworkOwner } from './network-owner.ts'
 
 /** The exit status of a task that was started but has left no trace on this node. */
 const LOST_EXIT: TaskExit = { exitCode: undefined, outOfMemory: false, isNodeShutdown: true }
@@ -78,6 +82,7 @@ export class TaskAttempt {
   #guard: ContractGuard | undefined
   /** Watches the task's devices, if it has any. */
   #devices: DeviceGuard | undefined
+  readonly #owner: NetworkOwner | undefined
   readonly #onWaiting = (err: string): Promise<void> =>
     this.#progress.transition(this.#progress.status.state, { err })
 
@@ -85,7 +90,11 @@ export class TaskAttempt {
     this.#components = components
     this.#progress = progress
     this.gate = new GateGuard(components.gate, progress)
-    this.#stopping = AbortSignal.any([desired.stopping, this.gate.signal])
+    const [{ nodeTasks }, { networkOwner } = {}] = [components, progress.task.spec.RunOptions]
+    if (nodeTasks !== undefined && networkOwner !== undefined)
+      this.#owner = new NetworkOwner({ ...components, nodeTasks }, progress, networkOwner)
+    const signals = [desired.stopping, this.gate.signal, this.#owner?.signal ?? []]
+    this.#stopping = AbortSignal.any(signals.flat())
     this.#until = desired.until
   }
 
@@ -117,6 +126,7 @@ export class TaskAttempt {
    */
   async run(): Promise<TaskStatus> {
     let last: TaskStatus | undefined
+    using owner = this.#owner
     this.#guard = this.#createGuard()
     try {
       if (this.#task.spec.RunOptions?.devices !== undefined) await this.#guardDevices()
@@ -129,7 +139,9 @@ export class TaskAttempt {
     } finally {
       this.#guard?.close({ hasEnded: last !== undefined })
     }
-    const err = this.#stopping.aborted ? this.gate.stopReason : await this.#devices?.explain(last)
+    const err = this.#stopping.aborted
+      ? (this.gate.stopReason ?? owner?.stopReason)
+      : await this.#devices?.explain(last)
     if (err === undefined) return this.#withBackoff(last)
     const details = withoutUndefined({ container: last.container, err })
     return this.#progress.buildStatus('shutdown', details)
@@ -173,6 +185,7 @@ export class TaskAttempt {
           await classifyUnwatchedExit(this.#directory, presence.exit, this.#task),
         )
       case 'running':
+        this.#owner?.watch()
         return this.createLogRotation().rotateWhile(() => this.#watch(presence))
       case 'created':
         // The process never ran, whatever our record says, so prepare the task again.
@@ -204,7 +217,10 @@ export class TaskAttempt {
     await this.#progress.transition('preparing')
     const plan = await this.#plan(combinedSignal)
     const { volumeLocks } = this.#components
-    const isEarly = !this.gate.restraint && volumeLocks?.mayPrepareEarly(this.#task) !== false
+    const isEarly =
+      !this.gate.restraint &&
+      !this.#sharesNetwork() &&
+      volumeLocks?.mayPrepareEarly(this.#task) !== false
     if (isEarly) await this.#createContainer(plan, combinedSignal)
     await this.#progress.transition('ready')
     await this.#until(() => this.#task.desiredState !== 'ready' || stopping.aborted)
@@ -222,15 +238,26 @@ export class TaskAttempt {
     const hasContainer = isEarly && !hasClosed
     const hasWaited = await this.gate.pass((condition) => this.#until(condition, signal))
     // A device may have been plugged in again during the wait.
-    const plan = hasWaited && this.#devices && !hasContainer ? await this.#plan(signal) : firstPlan
+    let plan = hasWaited && this.#devices && !hasContainer ? await this.#plan(signal) : firstPlan
     await this.#untilGranted(signal)
     await this.#components.volumeLocks?.acquire(this.#task, { signal, onWaiting: this.#onWaiting })
+    plan = await this.#joined(plan, signal)
     if (!hasContainer) await this.#createContainer(plan, signal)
     // The lease may have run out during the last two steps.
     await this.#untilGranted(signal)
     return this.createLogRotation().rotateWhile(async () =>
       this.#watch(await this.#start(plan, signal), plan),
     )
+  }
+
+  /** Whether the task needs another task's network, or an address that its predecessor has. */
+  #sharesNetwork(): boolean {
+    const { networks = [] } = this.#task
+    return this.#owner !== undefined || networks.some(({ address }) => address !== undefined)
+  }
+
+  async #joined(plan: TaskPlan, signal: AbortSignal): Promise<TaskPlan> {
+    return (await this.#owner?.join(plan, { signal, onWaiting: this.#onWaiting })) ?? plan
   }
 
   async #plan(signal: AbortSignal): Promise<TaskPlan> {
@@ -266,7 +293,8 @@ export class TaskAttempt {
       ))
     if (opened !== undefined)
       await this.#progress.transition(this.#progress.status.state, { volumes: opened })
-    const planAgain = (): Promise<TaskPlan> => this.#planWithRetries(signal)
+    const planAgain = async (): Promise<TaskPlan> =>
+      await this.#joined(await this.#planWithRetries(signal), signal)
     await this.#withDisk(signal, async () => {
       try {
         await prepareWithRetry(this.#components, plan, { signal, planAgain })

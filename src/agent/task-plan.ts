@@ -9,7 +9,7 @@ import { withoutUndefined } from '../base/without-undefined.ts'
 import type { ReadyImage } from '../image/interfaces.ts'
 import { logDriverOf } from '../store/specs/log-driver.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
-import { isEncrypted, type Network } from '../store/tables/networks.ts'
+import { isEncrypted, isSubnetBridge, type Network } from '../store/tables/networks.ts'
 import { hostAccessText, needsHostAccess, offersHostAccess } from '../store/tables/node-devices.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import type { Service } from '../store/tables/services.ts'
@@ -125,9 +125,9 @@ export function taskNetworking(
   if (task.address === undefined || node?.subnet === undefined) return undefined
   const attachments = task.networks ?? []
   if (attachments.some(({ networkId }) => networkId === NO_NETWORK)) return undefined
-  const networks = attachments.flatMap(({ networkId, address }) => {
+  const networks = attachments.flatMap(({ networkId, address, ipv6Address }) => {
     const network = context.networkOf(networkId)
-    return network === undefined ? [] : [{ network, address }]
+    return network === undefined ? [] : [{ network, address, ipv6Address }]
   })
   const isPublished = task.ports.some(({ publishMode }) => publishMode === 'ingress')
   const mtus = [
@@ -135,6 +135,11 @@ export function taskNetworking(
     ...(isPublished && context.ingress !== undefined ? parseMtu(context.ingress) : []),
   ]
   const extras = networks.flatMap(({ network, address }) => buildExtraInterface(network, address))
+  const bridges = networks
+    .flatMap(({ address, ...rest }) =>
+      address && isSubnetBridge(rest.network) ? { ...rest, address } : [],
+    )
+    .map((bridge, index) => ({ ...bridge, device: `eth${extras.length + index + 1}` }))
   const prefix = node.subnet.split('/')[1] ?? '32'
   return {
     cidr: `${task.address}/${prefix}`,
@@ -145,6 +150,7 @@ export function taskNetworking(
     ...(networks.some(({ network }) => isIpv6Overlay(network)) ? { hasIpv6: true } : {}),
     ...(networks.some(({ network }) => isEncrypted(network)) ? { isEncrypted: true } : {}),
     ...(extras.length === 0 ? {} : { extras }),
+    ...(bridges.length === 0 ? {} : { bridges }),
   }
 }
 
@@ -176,7 +182,7 @@ function buildExtraInterface(network: Network, address: string | undefined): Ext
 
 /** Whether the network gets its own interface, with its own MTU. */
 function hasOwnInterface({ spec }: Network): boolean {
-  return spec.Driver === 'macvlan' || spec.Driver === 'ipvlan'
+  return spec.Driver === 'macvlan' || spec.Driver === 'ipvlan' || isSubnetBridge({ spec })
 }
 
 /**

@@ -6,7 +6,7 @@ import { assertRuntimeSuits, usesWasm } from '../store/specs/wasm-tasks.ts'
 import type { Secret } from '../store/tables/secrets.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
 import type { StoreView } from '../store/view.ts'
-import { cannotEncryptError } from '../runtime/encryption-error.ts'
+import { cannotEncryptError, noBridgesError } from '../runtime/network-errors.ts'
 import type { Runtimes } from '../runtime/classes/runtimes.ts'
 import type { TaskPlan } from '../runtime/executor.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
@@ -70,6 +70,7 @@ export class TaskPlanner {
         ingress: store.list('networks').find(({ spec }) => spec.Ingress === true),
       }) ?? record.networking
     if (attachment?.isEncrypted === true && !hasNetwork) throw cannotEncryptError(task.id)
+    if (attachment?.bridges !== undefined && !hasNetwork) throw noBridgesError(task.id)
     const networking = hasNetwork ? attachment : undefined
     const context = this.context(task)
     return buildPlan({

@@ -28,7 +28,7 @@ import type { Logger } from '../base/log.ts'
 import { runCommand, runToExit, runTool } from '../host/run-command.ts'
 import { readNft, runNft } from '../host/run-nft.ts'
 import { failureOf, type LimitationReporter } from '../store/tables/node-limitations.ts'
-import { cannotEncryptError } from './encryption-error.ts'
+import { cannotEncryptError, noBridgesError } from './network-errors.ts'
 import type { TaskNetworking, TaskNetworks } from './executor.ts'
 
 export function bridgeName(nodeId: string): string {
@@ -100,6 +100,7 @@ export class BridgeTaskNetworks implements TaskNetworks {
     create?: NamespaceMaker,
   ): Promise<string> {
     if (networking.isEncrypted === true) throw cannotEncryptError(taskId)
+    if (networking.bridges !== undefined) throw noBridgesError(taskId)
     const prefix = networking.cidr.split('/')[1] ?? '32'
     await this.#ensureBridge(networking.bridge, `${networking.gateway}/${prefix}`)
     const namespace = namespaceName(taskId)

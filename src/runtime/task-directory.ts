@@ -69,6 +69,8 @@ export interface TaskRecord {
   readonly networking?: TaskNetworking
   /** The devices with which the current run was prepared, if the task has any. */
   readonly devices?: readonly PluggedDevice[]
+  /** The task whose network stack the current run uses, if it has none of its own. */
+  readonly networkOwnerId?: string
   /** Whether an operator keeps the task and its local successors stopped. False once released. */
   readonly isHeld?: boolean
 }

@@ -6,6 +6,7 @@ import type { DeviceEdits } from './cdi/device-edits.ts'
 import type { Readiness } from './health/readiness.ts'
 import type { StandaloneSettings } from './standalone-container.ts'
 import type { IdMapping } from './shared/id-mapping.ts'
+import type { Network } from '../store/tables/networks.ts'
 
 /** Everything an executor needs to run one task. */
 export interface TaskPlan {
@@ -86,6 +87,16 @@ export interface TaskNetworking {
   readonly isEncrypted?: boolean
   /** Additional interfaces with their own addresses: eth1, eth2, … */
   readonly extras?: readonly ExtraInterface[]
+  /** The bridges with a subnet, whose interfaces follow those. */
+  readonly bridges?: readonly TaskBridge[]
+}
+
+/** An interface on this node's instance of a bridge network that has a subnet. */
+export interface TaskBridge {
+  readonly network: Pick<Network, 'id' | 'spec' | 'subnet' | 'gateway'>
+  readonly device: string
+  readonly address: string
+  readonly ipv6Address?: string | undefined
 }
 
 /** An interface on a macvlan or ipvlan network. */

@@ -3,6 +3,7 @@ import { nameList } from '../base/wording.ts'
 import { PUBLISH_LABEL } from '../store/specs/published-addresses.ts'
 import { VOLUMES_LABEL } from '../store/specs/service-labels.ts'
 import { PROJECT_LABEL, type Labels, type ServiceSpec } from '../store/specs/spec.ts'
+import { NETWORK_OWNER_LABEL } from '../store/specs/single-host.ts'
 
 const PROTECTS_DATA = /^skein\.(?:backup|standby|volumes)(?:\.|$)/
 
@@ -24,8 +25,8 @@ export function addedLabels(
   owned: Labels | undefined,
 ): Labels {
   const isAdded = ([key, value]: readonly [string, string]): boolean => {
-    // This label describes the ports, which belong to the file.
-    if (key === PUBLISH_LABEL) return false
+    // These labels describe the ports and the networks, which belong to the file.
+    if (key === PUBLISH_LABEL || key === NETWORK_OWNER_LABEL) return false
     if (owned !== undefined) return owned[key] !== value
     return PROTECTS_DATA.test(key) && !(key === VOLUMES_LABEL && isImplied(file, value))
   }

@@ -27,6 +27,7 @@ import { DeploymentStop, explainedStop } from './result.ts'
 import { RecordedDeployment, fetchHistory } from './recorded-deployment.ts'
 import { assertSupportsCompose, validatePlan, type ServiceRequest } from './validation.ts'
 import { failingSince } from './replacements.ts'
+import { planGroups } from './groups/plan-groups.ts'
 
 /** Maximum number of plans to validate while another deployment keeps changing the stack. */
 const PLAN_ATTEMPTS_MAX = 10
@@ -105,7 +106,8 @@ export class Deployment {
   async #prepare(): Promise<Planned & { readonly upload: Upload }> {
     const { name, isDryRun, builds, sign, beforeChanges } = this.#options
     if (this.#loaded.stack.dialect === 'compose') await assertSupportsCompose(this.#api)
-    const mounts = await planBindMounts(this.#api, this.#loaded, name)
+    const binds = await planBindMounts(this.#api, this.#loaded, name)
+    const mounts = await planGroups(this.#api, binds, { name, written: this.#loaded })
     const unsent = (await this.#edits?.find(mounts.dataFolders)) ?? []
     let { plan, history } = await this.#validatedPlan(mounts, { isBuilt: false })
     if (isDryRun && this.#options.isBuilt !== true) builds?.skip()

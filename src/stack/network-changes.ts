@@ -2,6 +2,7 @@
 import { formatCidr, parseIpv4Range } from '../base/ipv4.ts'
 import type { Labels, NetworkSpec } from '../store/specs/spec.ts'
 import type { NetworkJson } from '../api/networks/network-json.ts'
+import { RESERVED_PREFIX } from '../compose/dialect/single-host.ts'
 
 /** The settings of a network, as both its spec and its API response have them. */
 type Settings = NetworkSpec | NetworkJson
@@ -31,6 +32,9 @@ function settingsOf(network: Settings): Labels {
   const { encrypted, ...options } = network.Options ?? {}
   const { IPAM: ipam = {} } = network
   const pool = ipam.Config?.[0] ?? {}
+  const auxiliary = Object.entries(pool.AuxiliaryAddresses ?? {}).filter(
+    ([name]) => !name.startsWith(RESERVED_PREFIX),
+  )
   return {
     driver: network.Driver || 'overlay',
     internal: String(network.Internal ?? false),
@@ -41,7 +45,7 @@ function settingsOf(network: Settings): Labels {
     'ipam.driver': ipam.Driver || 'default',
     ...withPrefix('driver_opts', options),
     ...withPrefix('ipam.options', ipam.Options),
-    ...withPrefix('aux_addresses', pool.AuxiliaryAddresses),
+    ...withPrefix('aux_addresses', Object.fromEntries(auxiliary)),
     ...withoutBlanks({ ip_range: pool.IPRange }),
   }
 }

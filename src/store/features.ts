@@ -181,6 +181,8 @@ const FIRST_FORMATS = {
   requestedTakeovers: 5,
   /** The store has the deployments of stacks, which the leader carries out. */
   deployments: 5,
+  /** Tasks can have fixed addresses, a bridge with a subnet, or another task's network stack. */
+  singleHost: 5,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

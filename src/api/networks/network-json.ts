@@ -21,6 +21,7 @@ import type { Cluster } from '../../store/tables/cluster.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { ZERO_TIME } from '../../base/clock.ts'
+import { isSubnetBridge } from '../../store/tables/networks.ts'
 
 interface RangeJson {
   readonly Subnet?: string | undefined
@@ -127,9 +128,10 @@ function ipv4RangesJson({ spec, subnet, gateway }: Network) {
   return range.Subnet === undefined ? [] : [range]
 }
 
-/** Derives the IPv6 subnet from the allocated IPv4 subnet. */
+/** An overlay's IPv6 subnet is derived from its IPv4 subnet. */
 function ipv6RangesJson(network: Network, cluster: Cluster) {
   const { subnet, gateway } = network
+  if (isSubnetBridge(network)) return network.spec.IPAM?.Config?.slice(1) ?? []
   if (subnet === undefined || !isIpv6Network(network)) return []
   const prefix = deriveIpv6Prefix(cluster.id)
   const Gateway = gateway === undefined ? '' : toIpv6Address(prefix, gateway)

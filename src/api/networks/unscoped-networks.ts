@@ -17,7 +17,8 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import { createNetwork, unusedNetworks } from '../../control/commands/network-commands.ts'
 import { findNetwork, isPredefined } from '../../control/allocator/networks.ts'
 import type { NetworkAttachment, ServiceSpec } from '../../store/specs/spec.ts'
-import type { Network } from '../../store/tables/networks.ts'
+import { features } from '../../store/features.ts'
+import { isSubnetBridge, type Network } from '../../store/tables/networks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { localNetworkRequest } from './local-network-json.ts'
 import { requireWriter } from '../access/manager.ts'
@@ -80,7 +81,10 @@ function findLocal(
  */
 function isUnscoped({ spec }: Network): boolean {
   const isSpecial = spec.Attachable || spec.Ingress || (spec.IPAM?.Config ?? []).length > 0
-  return spec.Driver === 'bridge' || (spec.Driver === undefined && !isSpecial)
+  return (
+    (spec.Driver === 'bridge' && !isSubnetBridge({ spec })) ||
+    (spec.Driver === undefined && !isSpecial)
+  )
 }
 
 /** Reports whether any container, running or stopped, is connected to the network. */
@@ -104,7 +108,9 @@ export function findAdoptable(
 ): LocalNetwork | undefined {
   const { localNetworks, swarm } = components
   const found = localNetworks.list().find(({ id, name }) => id === reference || name === reference)
-  if (found === undefined || found.isRangeFixed || isPredefined(found.name)) return undefined
+  if (found === undefined || isPredefined(found.name)) return undefined
+  const store = components.context()?.store
+  if (found.isRangeFixed && !(store && features(store).singleHost)) return undefined
   return hasContainers(components, found) || !swarm.status().controlAvailable ? undefined : found
 }
 
@@ -158,8 +164,17 @@ async function maybeAdopt(
   const { name: Name, labels: Labels, options: Options, isInternal: Internal } = network
   const EnableIPv6 = network.hasIpv6 || undefined
   const Attachable = network.isAttachable || undefined
+  const Config = network.subnets.map(({ subnet, gateway, ipRange, auxAddresses }) =>
+    withoutUndefined({
+      Subnet: subnet,
+      Gateway: gateway,
+      IPRange: ipRange,
+      AuxiliaryAddresses: auxAddresses,
+    }),
+  )
   const spec = {
     Name,
+    ...(network.isRangeFixed && { IPAM: { Config } }),
     Driver: 'bridge',
     ...withoutUndefined({ Labels, Options, Internal, EnableIPv6, Attachable }),
   }

@@ -35,7 +35,8 @@ export function eventRoutes(components: Components): readonly Route[] {
 function stream(components: Components, request: ApiRequest): Reply {
   const { query, signal, caller } = request
   const filters = Filters.parse(query, EVENT_FILTERS)
-  const sinceUs = microsecondsParameter(request, 'since', Math.ceil)
+  const sinceUs =
+    microsecondsParameter(request, 'since', Math.ceil) ?? catchUpUs(components, request)
   const untilUs = microsecondsParameter(request, 'until', Math.floor)
   if (sinceUs !== undefined && untilUs !== undefined && sinceUs > untilUs + 1) {
     const [since, until] = [query.get('since'), query.get('until')]
@@ -48,6 +49,16 @@ function stream(components: Components, request: ApiRequest): Reply {
   }
   const chunks = streamEvents(components, { sinceUs, untilUs, format, signal })
   return { type: 'stream', status: 200, contentType: 'application/json', chunks }
+}
+
+/**
+ * Traefik lists the containers, subscribes to events only afterwards, and lists them again at each
+ * event. It would never see the containers that start in between, as they do after a boot. It
+ * therefore gets the last start again.
+ */
+function catchUpUs({ events }: Components, { userAgent }: ApiRequest): number | undefined {
+  if (!userAgent.startsWith('Traefik')) return undefined
+  return events.history().findLast(({ action }) => action === 'start')?.timeUs
 }
 
 /**

@@ -16,6 +16,7 @@ async function replay(
   emitted: readonly NodeEvent[],
   queries: readonly string[],
   access: Caller['access'] = 'change',
+  headers: Record<string, string> = {},
 ): Promise<readonly string[]> {
   const events = new EventLog({ wallMs: () => 1_700_000_000_149 })
   for (const event of emitted) events.emit(event)
@@ -24,7 +25,7 @@ async function replay(
   await using cleanup = new AsyncDisposableStack()
   cleanup.defer(() => fixture.close())
   const read = async (query: string): Promise<string> =>
-    (await send(fixture.socketPath, { path: `/events?until=1700000000.15&${query}` })).text
+    (await send(fixture.socketPath, { path: `/events?until=1700000000.15&${query}`, headers })).text
   return await Promise.all(queries.map(read))
 }
 
@@ -42,6 +43,12 @@ test('a client can resume one nanosecond after the last event that it saw', asyn
   const [all = '', from, after] = await replay(['a', 'b', 'c'].map(exec), queries)
   t.regex(all, /"Action":"b".*"timeNano":1700000000149001000\}/)
   t.deepEqual([all, from, after].map(actions), [['a', 'b', 'c'], ['b', 'c'], ['c']])
+})
+
+test('Traefik gets the last start again, because it lists before it subscribes', async (t) => {
+  const emitted = ['start', 'die', 'start', 'exec_die'].map(exec)
+  const [text] = await replay(emitted, [''], 'change', { 'user-agent': 'Traefik 3.7.1' })
+  t.deepEqual(actions(text), ['start', 'exec_die'])
 })
 
 test('the image filter ignores the tag and digest of a service’s image', async (t) => {

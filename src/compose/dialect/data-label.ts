@@ -6,6 +6,7 @@ import { NOT_ON_DISK, PER_NODE } from '../../store/specs/local-volume.ts'
 import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
 import type { Labels } from '../../store/specs/spec.ts'
 import type { Service, Stack } from '../schema.ts'
+import { isGroupAnchor } from '../../store/specs/single-host.ts'
 
 export function dataLabel(service: Service, stack: Stack): Labels {
   const partners = partnersOf(service, stack)
@@ -23,7 +24,7 @@ export function dataLabel(service: Service, stack: Stack): Labels {
 
 /** A lone replica with a volume needs the label, and so does any user of a local data folder. */
 function needsLabel(service: Service, partners: readonly Service[], stack: Stack): boolean {
-  const volumes = localVolumes(service, stack)
+  const volumes = localVolumes(service, stack).filter(({ name }) => !isGroupAnchor(name))
   if (!isJob(service) && hasOneSlot(service) && volumes.some(({ hasOptions }) => !hasOptions))
     return true
   // A job stays with the service. Its own pin would block a standby that is added later.

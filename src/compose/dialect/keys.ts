@@ -33,9 +33,9 @@ export const SERVICE_KEYS: ReadonlyMap<string, KeyRule> = new Map([
     cpus cpuset depends_on deploy device_cgroup_rules devices dns dns_opt dns_search domainname
     entrypoint env_file environment extends extra_hosts gpus group_add healthcheck hostname image
     init label_file labels links logging mem_limit mem_reservation mem_swappiness memswap_limit
-    networks oom_score_adj pids_limit platform ports privileged profiles read_only restart runtime
-    scale secrets shm_size stdin_open stop_grace_period stop_signal sysctls tmpfs tty ulimits user
-    userns_mode uts volumes working_dir deploy.resources.reservations.devices`,
+    network_mode networks oom_score_adj pids_limit platform ports privileged profiles read_only
+    restart runtime scale secrets shm_size stdin_open stop_grace_period stop_signal sysctls tmpfs
+    tty ulimits user userns_mode uts volumes working_dir deploy.resources.reservations.devices`,
   ),
   ...rule(
     'irrelevant',
@@ -55,13 +55,6 @@ export const SERVICE_KEYS: ReadonlyMap<string, KeyRule> = new Map([
     'pull_policy pull_refresh_after',
     'nodes fetch the images that they lack; to update one, run "skein image pull" and deploy again',
     /^(?!missing$|if_not_present$|build$)/,
-  ),
-  ...rule(
-    'refused',
-    'network_mode',
-    'services cannot share a network stack, because each is placed and restarted separately; ' +
-      'connect to the other service by name (for a VPN, to its proxy), or run both in one container',
-    OTHER_CONTAINER,
   ),
   ...rule(
     'refused',
@@ -87,12 +80,7 @@ export const SERVICE_KEYS: ReadonlyMap<string, KeyRule> = new Map([
     'custom AppArmor profiles are not supported; remove this entry, or use "apparmor=unconfined"',
     /^apparmor[=:](?!unconfined$|docker-default$)/,
   ),
-  ...rule(
-    'refused',
-    'networks.*.ipv4_address networks.*.ipv6_address networks.*.link_local_ips',
-    "a container's address depends on its node; remove this line, and use the service's name or " +
-      'a published port',
-  ),
+  ...rule('refused', 'networks.*.link_local_ips', 'use "ipv4_address" or "ipv6_address" instead'),
   ...rule(
     'refused',
     'mac_address networks.*.mac_address networks.*.interface_name networks.*.driver_opts',

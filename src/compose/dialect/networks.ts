@@ -7,6 +7,14 @@ import { networkNames } from '../specs/object-specs.ts'
 import { mapValues } from '../specs/resolve-content.ts'
 import type { ComposeService, ComposeServices, Report } from './settings.ts'
 import { ownValue } from '../../base/reserved-key.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
+import {
+  OTHER_CONTAINER,
+  SINGLE_NODE_KEY,
+  bridgedNetworks,
+  wantsSingleNode,
+  withBridges,
+} from './single-host.ts'
 
 /** Stands in for Docker's default bridge, which is separate from the project's default network. */
 const DEFAULT_BRIDGE = 'default-bridge'
@@ -22,13 +30,15 @@ const IMPLIED_OPTIONS = [
 
 export function translateNetworks(
   written: ComposeServices,
-  declared: Stack['networks'],
+  stack: Stack,
   report: Report,
 ): { readonly services: ComposeServices; readonly networks: Stack['networks'] } {
   const used = new Set(Object.values(written).flatMap((service) => networkNames(service.networks)))
-  const networks = mapValues(declared, (network, key) =>
-    used.has(key) ? asOverlay(network, ['networks', key], report) : network,
-  )
+  const bridged = bridgedNetworks(stack, [...used])
+  const networks = mapValues(stack.networks, ({ ipam, ...rest }, key) => {
+    const network = ipam === undefined || bridged.has(key) ? rest : { ...rest, ipam }
+    return used.has(key) ? asOverlay(network, ['networks', key], report) : network
+  })
   const attached = mapValues(written, (service, name): ComposeService => {
     const { network_mode: mode } = service
     const ports = distinctPorts(service)
@@ -37,19 +47,24 @@ export function translateNetworks(
       report.refuse(['services', name, 'network_mode'], 'conflicts with "networks"; remove one')
     }
     const isBridge = mode === 'bridge' || mode === 'default'
-    const key = isBridge ? DEFAULT_BRIDGE : `network_mode.${mode}`
-    networks[key] ??= isBridge ? {} : { external: true, name: mode }
-    if (!hasOwnAddress(service) && ports.length > 0) {
+    const isJoined = OTHER_CONTAINER.test(mode)
+    const network = isJoined ? 'none' : mode
+    const key = isBridge ? DEFAULT_BRIDGE : `network_mode.${network}`
+    networks[key] ??= isBridge ? {} : { external: true, name: network }
+    if (isJoined && ports.length > 0) {
+      const advice = `move them to ${mode.replace(':', ' ')}, whose network this service uses`
+      report.refuse(['services', name, 'ports'], `conflicts with "network_mode"; ${advice}`)
+    } else if (!hasOwnAddress(service) && ports.length > 0) {
       report.notice(['services', name, 'ports'], `ignored with network_mode ${mode}, as in Compose`)
     }
     return { ...service, networks: { [key]: null }, ports: hasOwnAddress(service) ? ports : [] }
   })
-  noticeHostServices(attached, report)
+  if (!wantsSingleNode(stack)) noticeHostServices(attached, report)
   const aliases = collectAliases(attached, report)
   const services = mapValues(attached, (service, name) =>
     hasOwnAddress(service) ? withOwnName(withAliases(service, name, aliases), name) : service,
   )
-  return { services, networks }
+  return withBridges({ services, networks }, bridged, report)
 }
 
 /** Compose files list `0.0.0.0` and `[::]` separately, but in a swarm either one means both. */
@@ -62,7 +77,7 @@ function distinctPorts({ ports = [] }: ComposeService): Port[] {
 }
 
 function hasOwnAddress({ network_mode: mode }: ComposeService): boolean {
-  return mode !== 'host' && mode !== 'none'
+  return mode !== 'host' && mode !== 'none' && !OTHER_CONTAINER.test(mode ?? '')
 }
 
 /** A bridge connects all of a project's containers, which takes an overlay on several nodes. */
@@ -73,7 +88,7 @@ function asOverlay(network: Network, path: Path, report: Report): Network {
     report.notice(
       [...path, 'ipam'],
       "ignored; containers get addresses from the swarm's address pool, so update any setting " +
-        'that names this subnet, such as a list of trusted proxies',
+        `that names this subnet, such as a list of trusted proxies, or set "${SINGLE_NODE_KEY}: true"`,
     )
   }
   const kept: Record<string, string> = {}
@@ -110,7 +125,8 @@ function noticeHostServices(services: ComposeServices, report: Report): void {
     report.notice(
       ['services', name, 'network_mode'],
       `${others.join(', ')} can reach this service at localhost or host-gateway only from the ` +
-        'same node; if that is needed, give them the same deploy.placement.constraints',
+        'same node; ' +
+        `if that is needed, set "${SINGLE_NODE_KEY}: true" at the top of the file`,
     )
   }
 }
@@ -161,7 +177,9 @@ function withAliases(service: ComposeService, name: string, all: readonly Alias[
   const own = all.filter((alias) => alias.service === name && alias.name !== name)
   const entries = networkNames(service.networks).map((network) => {
     const names = own.flatMap((alias) => (alias.network === network ? alias.name : []))
-    return [network, { aliases: Array.from(new Set(names)) }] as const
+    const { ipv4_address, ipv6_address } = service.networks?.[network] ?? {}
+    const fixed = withoutUndefined({ ipv4_address, ipv6_address })
+    return [network, { aliases: Array.from(new Set(names)), ...fixed }] as const
   })
   return { ...service, networks: Object.fromEntries(entries) }
 }

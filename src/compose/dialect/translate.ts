@@ -11,9 +11,9 @@ import { findUnsupported } from './keys.ts'
 import { translateNetworks } from './networks.ts'
 import { parseSettings, type ComposeService, type Report } from './settings.ts'
 import { translateVolumes } from './volumes.ts'
-import { isApiSocket } from '../../store/specs/mount-options.ts'
 import { STANDBY_LABEL } from '../../store/specs/standby.ts'
 import { ownValue } from '../../base/reserved-key.ts'
+import { checkSingleNodeKey, withNetworkOwners } from './single-host.ts'
 
 const SWARM_TEMPLATE = /\{\{[^{}]*\.(?:Node|Service|Task)\./
 
@@ -25,6 +25,7 @@ interface Scope extends FileScope {
 
 export function translateStack(stack: Stack, scope: Scope): Stack {
   const { report } = scope
+  checkSingleNodeKey(stack, report)
   for (const [path, { outcome, advice }] of findUnsupported(stack)) {
     if (outcome === 'refused') report.refuse(path, advice)
     else report.notice(path, `ignored; ${advice}`)
@@ -40,7 +41,6 @@ export function translateStack(stack: Stack, scope: Scope): Stack {
         own.refuse(['entrypoint'], 'an empty entrypoint leaves nothing to run; set "command"')
       }
       checkBraces(written, stack, own)
-      checkSocket(written, own)
       const limited = withKernelSettings(
         withLimits(parseSettings(withAddresses(written), own), own),
       )
@@ -48,7 +48,7 @@ export function translateStack(stack: Stack, scope: Scope): Stack {
       return withLifecycle(withStandbyLabels(service), isAwaited(name, scope.declared))
     },
   )
-  const connected = translateNetworks(services, stack.networks, report)
+  const connected = translateNetworks(withNetworkOwners(services, report), stack, report)
   return { ...stack, ...connected, ...translateVolumes(connected.services, stack.volumes, report) }
 }
 
@@ -79,17 +79,6 @@ function checkBraces(service: Service, stack: Stack, report: Report): void {
     check(['volumes', index], JSON.stringify([source, target, volume]))
     if (volume?.name?.includes('{{')) report.refuse(['volumes', index], `invalid name: ${text}`)
   }
-}
-
-/** Proxies and updaters written for one Docker host expect the socket to list every container. */
-function checkSocket({ volumes = [], deploy }: Service, report: Report): void {
-  const index = volumes.findIndex(({ source = '' }) => isApiSocket(source))
-  if (index === -1 || deploy?.mode === 'global' || deploy?.placement !== undefined) return
-  report.notice(
-    ['volumes', index],
-    "the socket lists only its own node's containers. With several nodes, give this service and " +
-      'those that it watches the same deploy.placement.constraints, or use its Swarm mode',
-  )
 }
 
 /** A service's mode cannot be changed, so it must not depend on which profiles are on. */

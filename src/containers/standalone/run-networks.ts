@@ -25,7 +25,8 @@ import { linkEnvironment, linkHostsLine, updateLinkAddress } from './legacy-link
 import type { ResolvedLink } from './legacy-links.ts'
 import type { NamespaceMaker } from '../../host/kernel-names.ts'
 import type { JoinedNetwork } from '../../runtime/task-plan.ts'
-import { readJoinedNetwork, type NamespaceOwner } from './joined-network.ts'
+import { readJoinedNetwork } from '../../runtime/joined-network.ts'
+import type { NamespaceOwner } from './namespace-owner.ts'
 
 interface Components extends Pick<
   ContainerComponents,

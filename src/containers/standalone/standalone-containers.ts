@@ -59,7 +59,7 @@ import { RunNetworks } from './run-networks.ts'
 import { describeNetworks } from './event-networks.ts'
 import { namespaceMakerFor, withUserNamespace } from './container-userns.ts'
 import type { BaseComponents } from '../../base/components.ts'
-import { ownerFinder } from './joined-network.ts'
+import { ownerFinder } from './namespace-owner.ts'
 import { cleanUp, type CleanUpComponents } from '../../host/clean-ups.ts'
 
 const ID_BYTES = 32

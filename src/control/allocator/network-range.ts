@@ -13,8 +13,10 @@ import {
 } from '../../base/ipv4.ts'
 import type { IpamConfig, NetworkSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
-import { networkError } from '../model/messages.ts'
-import { driverOf, assignsTaskAddresses, usedRanges } from './networks.ts'
+import { NEEDS_UPGRADE, networkError } from '../model/messages.ts'
+import { assignsTaskAddresses, hasParent, usedRanges } from './networks.ts'
+import { features } from '../../store/features.ts'
+import { isSubnetBridge } from '../../store/tables/networks.ts'
 
 /** Shortest and longest prefix of a network's range. */
 const PREFIX_MIN = 8
@@ -34,7 +36,12 @@ const SPECIAL_RANGES: Readonly<Record<string, string>> = {
  * @throws INVALID_ARGUMENT, UNIMPLEMENTED
  */
 export function assertValidRange(store: StoreView, spec: NetworkSpec): void {
-  const configs = spec.IPAM?.Config ?? []
+  // Nodes check a bridge's IPv6 subnet, which comes second, as they do for their own networks.
+  const configs = (spec.IPAM?.Config ?? []).filter(
+    ({ Subnet }, index) => !(index > 0 && isSubnetBridge({ spec }) && Subnet?.includes(':')),
+  )
+  if (isSubnetBridge({ spec }) && !features(store).singleHost)
+    throw networkError(spec, `a bridge with a subnet requires ${NEEDS_UPGRADE}`, 'UNIMPLEMENTED')
   const ipv6 = configs.find(({ Subnet: subnet }) => subnet?.includes(':'))
   if (ipv6 !== undefined) {
     const detail = 'IPv6 addresses are derived from IPv4 ones; use --ipv6 without a subnet'
@@ -52,10 +59,6 @@ function assertValidConfig(store: StoreView, spec: NetworkSpec, config: IpamConf
     const { IPRange: ipRange, Gateway: gateway, AuxiliaryAddresses: reserved = {} } = config
     if (!ipRange && !gateway && Object.keys(reserved).length === 0) return
     throw networkError(spec, 'gateway, ip-range and aux-address require a subnet')
-  }
-  if (driverOf({ spec }) === 'bridge') {
-    const reason = "tasks on a bridge network get addresses from their node's subnet"
-    throw networkError(spec, `a subnet is not supported: ${reason}`, 'UNIMPLEMENTED')
   }
   const range = parseIpv4Range(subnet)
   if (range === undefined || range.prefix < PREFIX_MIN || range.prefix > PREFIX_MAX) {
@@ -103,16 +106,16 @@ function specialRangeProblem(range: Ipv4Range): string | undefined {
 
 /**
  * Returns why the range cannot be used alongside the other ranges, the address pools and the nodes.
- * A macvlan or ipvlan network is part of an external network, so only the other ranges matter.
+ * A macvlan or ipvlan network is part of an external network, so only the other ranges matter. A
+ * bridge's range is routed only on the node that uses it.
  */
 function overlapProblem(store: StoreView, spec: NetworkSpec, range: Ipv4Range): string | undefined {
-  const isExternal = assignsTaskAddresses({ spec })
   const pools = (store.cluster()?.addressPools ?? []).flatMap((text) => parseIpv4Range(text) ?? [])
-  const used = [...usedRanges(store), ...(isExternal ? [] : pools)]
+  const used = [...usedRanges(store), ...(assignsTaskAddresses({ spec }) ? [] : pools)]
   const other = used.find((each) => rangesOverlap(range, each))
   if (other) return `${formatCidr(range)} overlaps with ${formatCidr(other)}, which is in use`
   // Every node would treat the range as local, and so cut off a node with an address in it.
-  for (const { advertiseHost, description } of isExternal ? [] : store.list('nodes')) {
+  for (const { advertiseHost, description } of hasParent({ spec }) ? [] : store.list('nodes')) {
     const { hostname, addresses = [] } = description
     const address = [advertiseHost, ...addresses].find((each) => isInRange(parseIpv4(each), range))
     if (address) return `${formatCidr(range)} contains ${address}, an address of node ${hostname}`

@@ -274,7 +274,6 @@ test('invalid specs, unknown networks and the removal of a network in use are re
     /aux-address a=172.30.9.9/,
   )
   assertRejected({ Name: 'new', IPAM: { Config: [{ Gateway: '172.30.0.1' }] } }, /require a subnet/)
-  assertRejected({ ...subnet('172.30.0.0/24'), Driver: 'bridge' }, /addresses from their node/)
   assertRejected(subnet('10.0.200.0/24'), /overlaps/)
   assertRejected(subnet('fd00::/64'), /invalid subnet fd00::\/64: IPv6 addresses are derived/)
   assertRejected(subnet('172.30.0.0/30'), /invalid subnet/)

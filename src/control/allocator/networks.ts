@@ -1,6 +1,6 @@
 /**
  * Network allocation on the leader: the supported drivers, each network's range, the networks that
- * a service's tasks attach to, and task addresses on macvlan and ipvlan networks.
+ * a service's tasks attach to, and task addresses on the networks that have their own.
  *
  * The behaviour follows SwarmKit's `manager/allocator/network.go` and `controlapi/network.go`.
  * Decision 0006 describes the network model.
@@ -8,11 +8,16 @@
 import { formatIpv4, parseIpv4, parseIpv4Range, formatCidr } from '../../base/ipv4.ts'
 import type { Ipv4Range } from '../../base/ipv4.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import type { Network, NetworkAttachment } from '../../store/tables/networks.ts'
+import {
+  isSubnetBridge,
+  type Network,
+  type NetworkAttachment,
+} from '../../store/tables/networks.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Plan } from '../plan/plan.ts'
 import { freeSubnets } from '../model/subnets.ts'
+import { ADDRESS_OPTIONS, attachmentsOf } from '../../store/specs/single-host.ts'
 
 export const NETWORK_DRIVERS = ['overlay', 'bridge', 'macvlan', 'ipvlan'] as const
 
@@ -44,6 +49,11 @@ export function isOverlay(network: Pick<Network, 'spec'>): boolean {
 
 /** Whether tasks have an interface and an address of their own on the network. */
 export function assignsTaskAddresses(network: Pick<Network, 'spec'>): boolean {
+  return hasParent(network) || isSubnetBridge(network)
+}
+
+/** Whether the network is built on one of the host's interfaces. */
+export function hasParent(network: Pick<Network, 'spec'>): boolean {
   return driverOf(network) === 'macvlan' || driverOf(network) === 'ipvlan'
 }
 
@@ -73,13 +83,16 @@ export function resolveAttachments(
   store: Pick<StoreView, 'get' | 'list'>,
   spec: ServiceSpec,
 ): readonly NetworkAttachment[] | string {
-  const requested = spec.TaskTemplate.Networks ?? spec.Networks ?? []
   const found: NetworkAttachment[] = []
-  for (const { Target: target, Aliases: aliases } of requested) {
+  for (const { Target: target, Aliases: aliases, DriverOpts: options } of attachmentsOf(spec)) {
     const networkId = isPredefined(target) ? target : findNetwork(store, target)?.id
     if (networkId === undefined) return `network ${target} not found`
     if (found.some((entry) => entry.networkId === networkId)) continue
-    found.push({ networkId, aliases: aliases ?? [] })
+    const [address, ipv6Address] = [
+      options?.[ADDRESS_OPTIONS.ipv4],
+      options?.[ADDRESS_OPTIONS.ipv6],
+    ]
+    found.push({ networkId, aliases: aliases ?? [], ...withoutUndefined({ address, ipv6Address }) })
   }
   const exclusive = found.find(({ networkId }) => networkId === 'host' || networkId === 'none')
   if (exclusive !== undefined && found.length > 1) {
@@ -151,7 +164,7 @@ export function withTaskAddresses(
   const complete: NetworkAttachment[] = []
   for (const attachment of attachments) {
     const network = plan.get('networks', attachment.networkId)
-    if (network === undefined || !assignsTaskAddresses(network)) {
+    if (network === undefined || !assignsTaskAddresses(network) || attachment.address) {
       complete.push(attachment)
       continue
     }

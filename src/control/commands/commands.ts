@@ -48,6 +48,7 @@ import { portAddressProblem } from './port-addresses.ts'
 import { assertValidNetworks } from './service-networks.ts'
 import { standbyProblem } from '../volumes/standby-rules.ts'
 import { perSiteProblem } from './site-rules.ts'
+import { assertValidSingleHost } from './single-host.ts'
 
 /**
  * Creates a service.
@@ -70,6 +71,7 @@ export function createService(
   assertValidSettings(store, spec)
   assertValidMounts(store, spec)
   assertSwapSupported(store, spec)
+  assertValidSingleHost(store, spec)
   assertPortsFree(store, spec)
   const object = { ...request, ...initialJobState(spec), spec, specVersion: 0 }
   return [{ type: 'create', table: 'services', object }]
@@ -117,6 +119,7 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   assertValidSettings(store, spec, service.spec)
   if (request.rollback !== true) assertValidMounts(store, spec, service.spec)
   assertSwapSupported(store, spec)
+  assertValidSingleHost(store, spec)
   assertVolumeOptionsUnchanged(store, service, spec)
   // The conflict check is skipped if the ports are unchanged. As in SwarmKit, the allocator handles
   // that case.

@@ -16,7 +16,7 @@ import {
   NETWORK_DRIVERS,
   resolveAttachments,
   driverOf,
-  assignsTaskAddresses,
+  hasParent,
   isPredefined,
 } from '../allocator/networks.ts'
 import { networkError } from '../model/messages.ts'
@@ -141,7 +141,7 @@ function assertValidDriver(spec: NetworkSpec): void {
   if (Object.keys(spec.IPAM?.Options ?? {}).length > 0) {
     throw networkError(spec, 'IPAM options are not supported', 'UNIMPLEMENTED')
   }
-  if (assignsTaskAddresses({ spec })) assertValidParent(spec)
+  if (hasParent({ spec })) assertValidParent(spec)
 }
 
 /** Checks the requirements of a macvlan or ipvlan network. */

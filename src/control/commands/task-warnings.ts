@@ -10,6 +10,7 @@ import { DISABLED_MODES } from '../../store/specs/security-modes.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import { rebalanceWarnings } from '../services/rebalance-eligibility.ts'
 import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
+import { ADDRESS_OPTIONS } from '../../store/specs/single-host.ts'
 
 /** Docker's log drivers that `service logs` can read, plus `none`. */
 const LOG_DRIVERS: ReadonlySet<string> = new Set(['', 'json-file', 'local', JOURNALD, 'none'])
@@ -58,7 +59,7 @@ export function taskWarnings(spec: ServiceSpec, available: Features): readonly s
       'plugins and network attachments as services: not supported; tasks are containers',
     ),
     ...warnIf(
-      networks.some(({ DriverOpts = {} }) => Object.keys(DriverOpts).length > 0),
+      networks.some(({ DriverOpts = {} }) => Object.keys(DriverOpts).some(isUnknownOption)),
       "driver options on a service's networks: not supported",
     ),
     ...warnIf(
@@ -134,4 +135,8 @@ function modeWarning(
 ): readonly string[] {
   const isKnown = ['', 'default', ...supported].includes(mode?.toLowerCase() ?? '')
   return warnIf(!isKnown, `${module} mode ${mode}: not supported; the default profile is used`)
+}
+
+function isUnknownOption(option: string): boolean {
+  return option !== ADDRESS_OPTIONS.ipv4 && option !== ADDRESS_OPTIONS.ipv6
 }

@@ -19,3 +19,5 @@ export const STATUS_NAMES_MAX = 10
 export function namedList(noun: string, names: readonly string[], limit: number): string {
   return `${noun}${names.length === 1 ? '' : 's'} ${nameList(names, limit)}`
 }
+
+export const NEEDS_UPGRADE = 'a newer Skein on every node; see `skein swarm upgrade`'

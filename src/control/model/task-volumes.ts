@@ -11,6 +11,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import { expandTemplate, templateValues } from '../../store/specs/task-templates.ts'
 import type { StoreView } from '../../store/view.ts'
 import { specsInUse } from './canaries.ts'
+import { isGroupAnchor } from '../../store/specs/single-host.ts'
 
 /**
  * Matches a template that gives every task a different name. `.Task.Name` contains the task's ID.
@@ -33,6 +34,11 @@ export function localMounts(spec: TaskSpec): readonly MountSpec[] {
   return persistentMounts(spec).filter(
     (mount) => !NOT_ON_DISK.test(driverOptions(mount)['type'] ?? ''),
   )
+}
+
+/** Leaves out the anchors of groups, which tie a task to a node but never have any files. */
+export function mountsWithData(spec: TaskSpec): readonly MountSpec[] {
+  return localMounts(spec).filter(({ Source }) => !isGroupAnchor(Source))
 }
 
 /** Returns the names of the local volumes, without expanding their templates. */

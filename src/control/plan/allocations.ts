@@ -12,7 +12,7 @@ import { Counts } from './counts.ts'
 
 export class Allocations {
   /**
-   * The virtual addresses of services, and the addresses of tasks on macvlan and ipvlan networks.
+   * The virtual addresses of services, and the addresses of tasks on networks that have their own.
    * All networks share one set, because a task that is stopping on a removed network may hold an
    * address in a newer network's range.
    */
@@ -81,6 +81,8 @@ export class Allocations {
   updateService(before: Service | undefined, after: Service | undefined): void {
     this.#countAddresses(before?.endpoint?.virtualAddresses ?? [], -1)
     this.#countAddresses(after?.endpoint?.virtualAddresses ?? [], 1)
+    this.#countAddresses(before?.endpoint?.networks ?? [], -1)
+    this.#countAddresses(after?.endpoint?.networks ?? [], 1)
   }
 
   #writableUsage(nodeId: string): NodeUsage | undefined {

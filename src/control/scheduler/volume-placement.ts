@@ -35,6 +35,7 @@ import { dataOfTask, policyOf, type TaskData } from '../volumes/slot-data.ts'
 import { hasLocalData, liveTasks, locationOf, tasksOfSlot } from '../volumes/volume-records.ts'
 import { STILL_STOPPING, homeAt, waitingReason, type Home } from './home.ts'
 import { NODE_FAILURES_MAX } from './ranking.ts'
+import { firstNodeOf, groupAnchorsOf } from '../../store/specs/single-host.ts'
 
 /** Returns the task's home, or undefined if the task may be assigned to any node. */
 export function findHome(plan: Plan, service: Service, task: Task): Home | undefined {
@@ -214,7 +215,13 @@ class HomeSearch {
     // If a drain must lose no write, an evicted task is awaited, because it may have written.
     const [evicted] = policyOf(this.#plan.store, this.#service).onDrain === 'leave' ? [] : homes
     const own = homes.find(isSuitable) ?? (evicted && { ...evicted, reason: STILL_STOPPING })
-    return own ?? this.#partnerHome() ?? this.#requiredHome()
+    return own ?? this.#groupHome() ?? this.#partnerHome() ?? this.#requiredHome()
+  }
+
+  /** Returns the node that `skein deploy` has chosen for a new group, for the sake of a member. */
+  #groupHome(): Home | undefined {
+    const [nodeId] = groupAnchorsOf(this.#task.spec).flatMap((anchor) => firstNodeOf(anchor) ?? [])
+    return nodeId === undefined || isGone(this.#plan.store, nodeId) ? undefined : this.#on(nodeId)
   }
 
   /** Returns the nodes of the slot's other tasks that are starting, and may already be writing. */

@@ -18,6 +18,7 @@ import { hostnameOf, nodeReference, timeText } from './move-text.ts'
 import { allowsNode, hasOneSlot, partnersOf, plainVolumeNames } from './partners.ts'
 import { sitesOfVolume } from './reported-volumes.ts'
 import { dataOfRecord, type SlotDataView } from './slot-data.ts'
+import { isGroupAnchor } from '../../store/specs/single-host.ts'
 
 export interface VolumeTrouble {
   readonly reason: string
@@ -156,7 +157,7 @@ function holderText(store: StoreView, holder: StoredVolume): string {
 
 export function divergedTrouble(data: SlotDataView): VolumeTrouble | undefined {
   const { store, service, record } = data
-  const [other] = divergedVolumes(store, record)
+  const other = divergedVolumes(store, record).find(({ name }) => !isGroupAnchor(name))
   if (other === undefined) return undefined
   // The service that has the standby reports this for its jobs too.
   const sharers = isJob(service.spec) ? data.sharers : []

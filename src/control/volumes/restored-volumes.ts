@@ -24,6 +24,7 @@ import { formatVolumes, localVolumeNames } from '../model/task-volumes.ts'
 import { reportOf, reportsNamed } from './claims.ts'
 import { storable } from './older-formats.ts'
 import { findSlotData } from './volume-records.ts'
+import { isGroupAnchor } from '../../store/specs/single-host.ts'
 
 /** Nodes that a user chose for the slots of a service, instead of the saved ones. */
 interface ChosenNodes {
@@ -55,11 +56,16 @@ export function awaitedVolumes(
   spec: ServiceSpec,
   saved: readonly SavedVolumes[] | undefined,
 ): readonly SavedVolumes[] | undefined {
-  const volumes = localVolumeNames(spec)
+  const volumes = withData(localVolumeNames(spec))
   if (volumes.length === 0) return undefined
-  if (saved !== undefined) return saved
+  if (saved !== undefined)
+    return saved.map((slot) => ({ ...slot, volumes: withData(slot.volumes) }))
   const length = serviceMode(spec) === 'replicated' ? replicasOf(spec) : 0
   return Array.from({ length }, (_, index) => ({ slot: index + 1, hostname: '', volumes }))
+}
+
+function withData(names: readonly string[]): string[] {
+  return names.filter((name) => !isGroupAnchor(name))
 }
 
 /** Explains to the user why a service is on hold. Returns undefined if it is not. */

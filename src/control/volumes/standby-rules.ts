@@ -24,6 +24,7 @@ import {
   volumeNames,
 } from '../model/task-volumes.ts'
 import { allowsNode, hasOneSlot } from './partners.ts'
+import { isGroupAnchor } from '../../store/specs/single-host.ts'
 
 /** The most sites that a warning names. */
 const SITE_NAMES_MAX = 10
@@ -103,6 +104,10 @@ function sharingProblem(store: StoreView, spec: ServiceSpec): string | undefined
     for (const member of others) {
       const obstacle = findObstacle(member.spec, owner.spec, store)
       if (obstacle === undefined) continue
+      if (isGroupAnchor(member.volume ?? owner.volume)) {
+        const advice = `set ${STANDBY_LABEL} in the Compose file instead, and deploy it`
+        return `skein deploy keeps ${owner.spec.Name} on one node with ${member.spec.Name}; ${advice}`
+      }
       return (
         `volume ${member.volume ?? owner.volume} ties ${member.spec.Name} to ${owner.spec.Name}, ` +
         `which has the label ${STANDBY_LABEL}, but ${obstacle}`

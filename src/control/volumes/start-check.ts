@@ -7,7 +7,7 @@ import { slotVolumesId, type VolumeClaim } from '../../store/tables/slot-volumes
 import type { Task } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy, type VolumeReport } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
-import { formatVolumes, hasOptions, localMounts, volumeNames } from '../model/task-volumes.ts'
+import { formatVolumes, hasOptions, mountsWithData, volumeNames } from '../model/task-volumes.ts'
 import {
   claimsOf,
   findMismatch,
@@ -59,7 +59,7 @@ export function checkStart(
 ): StartVerdict {
   const data = dataOfTask(store, task)
   // The identity of a volume with options is not stored on the device that has its files.
-  const plain = localMounts(task.spec).filter((mount) => !hasOptions(mount))
+  const plain = mountsWithData(task.spec).filter((mount) => !hasOptions(mount))
   const names = volumeNames(store, task, plain)
   const checks = (data ? claimsOf(data.record) : []).flatMap((claim): Check[] => {
     const { name } = claim

@@ -28,6 +28,7 @@ import {
   partnersOf,
   plainVolumeNames,
 } from './partners.ts'
+import { isGroupAnchor } from '../../store/specs/single-host.ts'
 
 /** Returns the labels that make the swarm copy the service's volumes. */
 function copyingLabels(spec: ServiceSpec): string[] {
@@ -104,11 +105,11 @@ function externalVolumeWarnings(store: StoreView, spec: ServiceSpec): string[] {
 
 /** Suggests pinning a new single-replica service that has local data. */
 export function pinAdvice(store: StoreView, spec: ServiceSpec): readonly string[] {
-  const names = localVolumeNames(spec)
+  const names = localVolumeNames(spec).filter((name) => !isGroupAnchor(name))
   const isSingle = serviceMode(spec) === 'replicated' && replicasOf(spec) === 1
   if (names.length === 0 || !isSingle) return []
   if (store.list('nodes').length < 2 || store.cluster()?.spec.WaitForVolumes === true) return []
-  const partners = partnersOf(store, spec, names, undefined)
+  const partners = partnersOf(store, spec, localVolumeNames(spec), undefined)
   const specs = [spec, ...partners.map(({ service }) => service.spec)]
   if (specs.some((each) => activeLabels(each).length > 0 || dataPolicy(each).hasStandby)) return []
   return [

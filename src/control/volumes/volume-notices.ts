@@ -34,6 +34,7 @@ import {
 } from './move-text.ts'
 import { dataOfService, type SlotDataView } from './slot-data.ts'
 import { findSlotData } from './volume-records.ts'
+import { isGroupAnchor } from '../../store/specs/single-host.ts'
 
 /** `explain` shows the notices that say why a task waits or lacks a copy. */
 const CHECKS = [
@@ -174,6 +175,13 @@ export function dataNotice(
   data: SlotData,
   homeId: string,
 ): StartNotice | undefined {
+  // A group's anchor has no files to lose.
+  if (data.current.volumes.every(isGroupAnchor)) return undefined
+  const replaced = data.replaced?.filter((name) => !isGroupAnchor(name)) ?? []
+  return describeStart(store, { ...data, replaced }, homeId)
+}
+
+function describeStart(store: StoreView, data: SlotData, homeId: string): StartNotice | undefined {
   // A task that is still running on a lost node gets no notice: its successor has started
   // elsewhere, but the task itself still has its data.
   const isOnAbandonedNode = data.abandoned.some(({ nodeId }) => nodeId === homeId)

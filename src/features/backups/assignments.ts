@@ -9,7 +9,7 @@ import { claimsOf } from '../../control/volumes/claims.ts'
 import {
   driverOptions,
   hasStarted,
-  localMounts,
+  mountsWithData,
   volumeNames,
 } from '../../control/model/task-volumes.ts'
 import { backupLabelsOf, findBackupSecret } from '../../store/backup-secrets.ts'
@@ -106,7 +106,7 @@ function statePlacement({ store, leaderId }: AssignmentContext): Placement {
 function volumePlacements(store: StoreView, service: Service): Placement[] {
   if (service.awaitedVolumes !== undefined) return []
   const mounts = specsInUse(service)
-    .flatMap(({ TaskTemplate }) => localMounts(TaskTemplate))
+    .flatMap(({ TaskTemplate }) => mountsWithData(TaskTemplate))
     .filter((mount) => Object.keys(driverOptions(mount)).length === 0)
   const placements = new Map<string, Placement>()
   const live = liveLocations(store, service)
@@ -157,7 +157,7 @@ function liveLocations(store: StoreView, { id, spec }: Service): Location[] {
     ...store.find('backups', 'serviceId', id),
     ...tasks.map((task) => ({
       ...task,
-      volumes: volumeNames(store, task, localMounts(task.spec)),
+      volumes: volumeNames(store, task, mountsWithData(task.spec)),
     })),
   ]
   return [...Map.groupBy(users, ({ nodeId }) => nodeId)].map(([nodeId, onNode]) => {

@@ -3,7 +3,7 @@ import type { DrainJson } from '../../api/nodes/drain-json.ts'
 import { nameList, pluralise } from '../../base/wording.ts'
 import { updateNode } from '../../client/node-changes.ts'
 import { filterQuery, type SwarmApi } from '../../client/swarm-api.ts'
-import { localMounts } from '../../control/model/task-volumes.ts'
+import { mountsWithData } from '../../control/model/task-volumes.ts'
 import { VOLUMES_LABEL } from '../../store/specs/service-labels.ts'
 import type { Reporter } from './progress.ts'
 import { waitUntilClear } from './waiting.ts'
@@ -82,7 +82,7 @@ export async function strandedData(
     )
     const service = services.get(task?.ServiceID ?? '')
     if (task?.Slot === undefined || service === undefined || hasMoved) return []
-    const volumes = nameList(localMounts(task.Spec).map(({ Source }) => Source ?? ''))
+    const volumes = nameList(mountsWithData(task.Spec).map(({ Source }) => Source ?? ''))
     const { onDrain } = dataPolicy(service)
     if (volumes === '' || (onDrain === 'move' && willDrain)) return []
     const fate = onDrain === 'wait' ? 'cannot run' : 'will start on another node'

@@ -12,7 +12,7 @@
 import { hasNoOutsideAccess, networkRules } from '../../policy/network/restrictions.ts'
 import { taskWorkload } from '../../policy/workload.ts'
 import { ipv4Range, isInRange, parseIpv4 } from '../../base/ipv4.ts'
-import type { Network } from '../../store/tables/networks.ts'
+import { isSubnetBridge, type Network } from '../../store/tables/networks.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Change, Commit, StoreView } from '../../store/view.ts'
@@ -328,7 +328,9 @@ export class Names {
       isConfined,
     }: { readonly stack?: string | undefined; readonly isConfined?: boolean } = {},
   ): Caller {
-    const attached = (task.networks ?? []).map((attachment) => attachment.networkId)
+    const attached = (task.networks ?? [])
+      .map((attachment) => attachment.networkId)
+      .toSorted((a, b) => Number(this.#isSubnetBridge(b)) - Number(this.#isSubnetBridge(a)))
     const isOwn = (id: string): boolean =>
       stack !== undefined && this.#networks.get(id)?.spec.Labels?.[STACK_LABEL] === stack
     const networkIds = [...attached.filter(isOwn), ...attached.filter((id) => !isOwn(id))]
@@ -349,6 +351,12 @@ export class Names {
       outside,
       ...(servers.length === 0 ? {} : { servers }),
     }
+  }
+
+  /** Such a network comes first, because its members may expect each other's addresses on it. */
+  #isSubnetBridge(id: string): boolean {
+    const network = this.#networks.get(id)
+    return network !== undefined && isSubnetBridge(network)
   }
 
   #derive(id: string): void {

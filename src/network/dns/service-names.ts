@@ -18,6 +18,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { siteScope, type SiteScope } from '../servers/site-scope.ts'
 import { usableAmong, type LinkState } from '../servers/usable-links.ts'
+import { isSubnetBridge, type NetworkAttachment } from '../../store/tables/networks.ts'
 
 /** Length of the task ID prefix that the agent uses as the default hostname. */
 export const HOSTNAME_LENGTH = 12
@@ -73,7 +74,7 @@ export function buildServiceNames(inputs: NameContext, service: Service): Servic
   const builder = new ServiceNamesBuilder()
   const started = startedTasks(context, service)
   const hostnames = new Map(started.map((task) => [task, hostnameOf(context, service, task)]))
-  for (const { networkId, aliases } of service.endpoint?.networks ?? []) {
+  for (const { networkId, aliases } of reachableNetworks(context, service)) {
     const spansNodes = context.store.get('networks', networkId)?.spec.Driver !== 'bridge'
     const members = started.filter(
       (task) => isOn(task, networkId) && (spansNodes || task.nodeId === context.nodeId),
@@ -82,8 +83,7 @@ export function buildServiceNames(inputs: NameContext, service: Service): Servic
     const healthy = servingTasks(context, admitted)
     const tasks = taskEntry(healthy, networkId)
     const virtual = context.hasVirtualAddresses
-      ? service.endpoint?.virtualAddresses?.find((attachment) => attachment.networkId === networkId)
-          ?.address
+      ? stableAddress(context, service, networkId)
       : undefined
     const { Name: name } = service.spec
     const entry =
@@ -205,6 +205,30 @@ function servingTasks(
 
 function isHealthy({ status }: Task): boolean {
   return status.state === 'running' && status.health !== 'unhealthy'
+}
+
+/** On a bridge with a subnet, a service on another node is left to the other networks. */
+function reachableNetworks(context: NameContext, service: Service): NetworkAttachment[] {
+  return (service.endpoint?.networks ?? []).filter(({ networkId }) => {
+    const network = context.store.get('networks', networkId)
+    return !(network && isSubnetBridge(network)) || localTasks(context, service).length > 0
+  })
+}
+
+/** Returns the virtual address, or the one that each task of the service has on the network. */
+function stableAddress(context: NameContext, service: Service, id: string): string | undefined {
+  const { virtualAddresses = [], networks = [] } = service.endpoint ?? {}
+  const [virtual, own] = [virtualAddresses, networks].map(
+    (entries) => entries.find(({ networkId }) => networkId === id)?.address,
+  )
+  const isHeld = own && localTasks(context, service).some((task) => addressOn(task, id) === own)
+  return isHeld ? own : virtual
+}
+
+function localTasks({ store, nodeId, own }: NameContext, service: Service): Task[] {
+  return (own ?? store.find('tasks', 'serviceId', service.id)).filter(
+    (task) => task.nodeId === nodeId && task.desiredState !== 'shutdown',
+  )
 }
 
 /** Returns the tasks of a service that have started and are meant to keep running. */

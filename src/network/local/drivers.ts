@@ -6,6 +6,8 @@ import { isNetlinkError } from '../netlink/netlink-error.ts'
 import { LocalKernel, type LocalKernelComponents } from './local-kernel.ts'
 import type { AddressPool } from './local-network.ts'
 import { PublishedPorts, type PublishedPortsComponents } from './published-ports.ts'
+import { hostVethName } from './endpoints.ts'
+import { NetworkFiles } from './network-files.ts'
 
 export interface DriverComponents
   extends
@@ -73,4 +75,21 @@ export async function repairDrivers(
   const wasRepaired = await kernel.repair(containers)
   await ports.retry()
   return wasRepaired
+}
+
+/** Removes the kernel state that a daemon left behind. Its containers must have stopped. */
+export async function purgeKernelState(
+  components: DriverComponents,
+  options: LocalNetworksOptions,
+): Promise<void> {
+  const drivers = await openDrivers(components, options)
+  if (typeof drivers === 'string') return
+  const { links } = drivers.kernel
+  const files = new NetworkFiles(options.dataDirectory, components.log)
+  for (const { id, endpoints } of await files.containers()) {
+    for (const endpoint of endpoints) await links.remove(hostVethName(id, endpoint))
+    await links.removeNamespace(id)
+  }
+  await drivers.kernel.removeAll(await files.networks())
+  await drivers.kernel.close()
 }

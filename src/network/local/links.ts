@@ -278,6 +278,18 @@ export class LocalLinks implements AsyncDisposable {
     }
   }
 
+  /** Routes these destinations through one of the container's devices. @throws NetlinkError */
+  async addRoutes(
+    containerId: string,
+    device: string,
+    destinations: readonly string[],
+  ): Promise<void> {
+    await this.#withNamespaceSocket(containerId, async (socket) => {
+      const link = (await findLink(socket, device))?.index ?? 0
+      for (const destination of destinations) await socket.request(setRoute({ destination, link }))
+    })
+  }
+
   /** Sets the container's default route for the gateway's family. @throws NetlinkError */
   async setGateway(
     containerId: string,

@@ -20,6 +20,7 @@ import { listenInNetns, netnsHost, serverSegmentSize } from '../testing/netns-so
 import { EXIT_NODE } from '../testing/vpn.ts'
 import { NodeLocalNetworks } from './local-networks.ts'
 import { LocalNames } from './names.ts'
+import { purgeKernelState } from './drivers.ts'
 
 const FRONT: LocalNetwork = {
   id: 'f'.repeat(64),
@@ -166,7 +167,7 @@ kernelTest(
     } finally {
       for (const server of servers.values()) server.close()
       await networks.close()
-      await NodeLocalNetworks.purge(...openArguments)
+      await purgeKernelState(...openArguments)
       rmSync(directory, { recursive: true })
     }
     t.notRegex(run('ip link; nft list ruleset; ip rule'), /skn|skc|skein|proto 83|fwmark/)
@@ -188,7 +189,7 @@ kernelTest('IPv6, several subnets and driver options take effect', async (t, san
   {
     await using cleanup = new AsyncDisposableStack()
     cleanup.defer(() => rmSync(directory, { recursive: true }))
-    cleanup.defer(() => NodeLocalNetworks.purge(...openArguments))
+    cleanup.defer(() => purgeKernelState(...openArguments))
     const networks = cleanup.use(await NodeLocalNetworks.open(...openArguments))
     const serve = (netns: string): Promise<void> => {
       const server = createServer((socket) => {
@@ -275,7 +276,7 @@ kernelTest('TCP fits an uplink that has come up after the container', async (t, 
     t.true((await serverSegmentSize(namespace, server, '192.0.2.2')) <= 1260)
   } finally {
     await networks.close()
-    await NodeLocalNetworks.purge(...buildOpenArguments(directory, host, native))
+    await purgeKernelState(...buildOpenArguments(directory, host, native))
   }
 })
 

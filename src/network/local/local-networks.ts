@@ -11,7 +11,6 @@
 import { existsSync } from 'node:fs'
 import type { Timer } from '../../base/clock.ts'
 import { isSwarmError, preconditionError, SwarmError } from '../../base/errors.ts'
-import { gatewayOf } from '../../base/ipv4.ts'
 import { PREDEFINED_NETWORK, isSwarmEndpoint } from './local-network.ts'
 import type {
   AddressPool,
@@ -43,8 +42,9 @@ import {
   withName,
   type OverlayDataPlane,
 } from './endpoints.ts'
-import { LocalResolvers, type ResolversComponents } from './resolvers.ts'
+import { LocalResolvers, nameserversOf, type ResolversComponents } from './resolvers.ts'
 import type { NamespaceMaker } from '../../host/kernel-names.ts'
+import { connectTask, dropIdleNetworks, isForTasks, type TaskConnection } from './task-bridges.ts'
 
 /** Interval between checks of the kernel state while there are containers. */
 const REPAIR_INTERVAL_MS = 60_000
@@ -89,9 +89,15 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
       files: this.#files,
       events: components.events,
       pools,
-      takenRanges: async () => [
-        ...swarmRanges().map((range) => ({ range, holder: 'used by the swarm' })),
-        ...(typeof drivers === 'string' ? [] : await drivers.kernel.takenRanges(this.list())),
+      takenRanges: async (id) => [
+        // The leader has checked the subnet of a swarm network.
+        ...(isForTasks({ id }) ? [] : swarmRanges()).map((range) => ({
+          range,
+          holder: 'used by the swarm',
+        })),
+        ...(typeof drivers === 'string'
+          ? []
+          : await drivers.kernel.takenRanges(this.#registry.list())),
       ],
     })
     this.#resolvers = new LocalResolvers({ ...components, names: () => this.#currentNames() })
@@ -112,25 +118,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     return networks
   }
 
-  /** Removes the kernel state that a daemon left behind. Its containers must have stopped. */
-  static async purge(
-    components: LocalNetworksComponents,
-    options: LocalNetworksOptions,
-  ): Promise<void> {
-    const drivers = await openDrivers(components, options)
-    if (typeof drivers === 'string') return
-    const { links } = drivers.kernel
-    const files = new NetworkFiles(options.dataDirectory, components.log)
-    for (const { id, endpoints } of await files.containers()) {
-      for (const endpoint of endpoints) await links.remove(hostVethName(id, endpoint))
-      await links.removeNamespace(id)
-    }
-    await drivers.kernel.removeAll(await files.networks())
-    await drivers.kernel.close()
-  }
-
   list(): readonly LocalNetwork[] {
-    return this.#registry.list()
+    return this.#registry.list().filter((network) => !isForTasks(network))
   }
 
   find(reference: string): LocalNetwork | undefined {
@@ -177,6 +166,21 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
         // If this host cannot create networks, cleaning up would fail too.
         if (toUnavailable(error) === undefined) await this.#detach(container.id)
         throw toUnavailable(error) ?? error
+      }
+    })
+  }
+
+  /** Connects a task whose namespace exists. @throws the same errors as {@link attach} */
+  attachTask(id: string, connections: readonly TaskConnection[]): Promise<void> {
+    return this.#enqueue(async () => {
+      const drivers = this.#requireDrivers()
+      const connect = this.#addEndpoint.bind(this, drivers)
+      const components = { registry: this.#registry, links: drivers.kernel.links, connect }
+      try {
+        await this.#save(await connectTask(components, id, connections))
+      } catch (error) {
+        await this.#detach(id)
+        throw error
       }
     })
   }
@@ -307,7 +311,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
 
   /** Restores the ports and resolvers of containers that outlived the previous daemon. */
   async #adopt(): Promise<void> {
-    if (typeof this.#drivers === 'string' || this.#containers.size === 0) return
+    if (typeof this.#drivers === 'string') return
     const { kernel, ports } = this.#drivers
     try {
       for (const { id } of [...this.#containers.values()].filter(
@@ -316,7 +320,9 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
         this.#containers.delete(id)
         await this.#files.dropContainer(id)
       }
-      await kernel.ensure(this.list().filter(({ id }) => this.endpointsOf(id).size > 0))
+      await dropIdleNetworks(this.#registry, kernel, this.#usedNetworks())
+      if (this.#containers.size === 0) return
+      await kernel.ensure(this.#usedNetworks())
       await kernel.repair(this.#containers)
       await ports.restore(
         [...this.#containers.values()].map((container) => ({
@@ -362,9 +368,15 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     await ports.unpublish(id)
     for (const old of existing?.endpoints ?? []) await kernel.links.remove(hostVethName(id, old))
     await kernel.links.removeNamespace(id)
-    if (!this.#containers.delete(id)) return
-    await this.#files.dropContainer(id)
-    await this.#syncResolvers()
+    if (this.#containers.delete(id)) {
+      await this.#files.dropContainer(id)
+      await this.#syncResolvers()
+    }
+    await dropIdleNetworks(this.#registry, kernel, this.#usedNetworks())
+  }
+
+  #usedNetworks(): LocalNetwork[] {
+    return this.#registry.list().filter(({ id }) => this.endpointsOf(id).size > 0)
   }
 
   /** Disconnects a container from all networks except these. */
@@ -431,15 +443,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
 
   #describe({ id, endpoints, ports }: ConnectedContainer): AttachedContainer {
     const { kernel } = this.#requireDrivers()
-    const networks = endpoints.flatMap(({ network }) => this.find(network) ?? [])
-    const overlay = endpoints.find(isSwarmEndpoint)
-    const hasNames =
-      overlay !== undefined || networks.some(({ name }) => name !== PREDEFINED_NETWORK)
-    const gateways = networks.map(({ gateway }) => gateway)
-    const nameservers =
-      overlay !== undefined && networks.length === 0
-        ? [gatewayOf(`${overlay.address}/${overlay.prefixLength}`)]
-        : this.#resolvers.serversFor(gateways, { hasNames })
+    const nameservers = nameserversOf(endpoints, this.#registry, this.#resolvers)
     return { namespace: kernel.links.namespacePath(id), endpoints, ports, nameservers }
   }
 
@@ -449,7 +453,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     const containers = [...this.#containers.values()]
     const names = new LocalNames(this.list(), containers)
     this.#names = names
-    const used = this.list().filter(({ id }) => this.endpointsOf(id).size > 0)
+    const used = this.#usedNetworks()
     if (used.length > 0) await this.#drivers.kernel.watch(() => this.repair())
     await this.#resolvers.sync({ kernel: this.#drivers.kernel, networks: used, containers, names })
     if (used.length === 0 || this.#isClosed) return

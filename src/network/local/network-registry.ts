@@ -16,6 +16,7 @@ import { isInPools, poolsFor } from './address-pools.ts'
 import { assertFree, chooseSubnets, type TakenRange } from './addresses.ts'
 import { assertBridgeOptions, wantsIpv6 } from './bridge-options.ts'
 import type { NetworkFiles } from './network-files.ts'
+import { isForTasks } from './task-bridges.ts'
 
 const ID_BYTES = 32
 
@@ -26,8 +27,8 @@ interface RegistryComponents {
   readonly events?: EventSink | undefined
   /** The configured address pools. */
   readonly pools: readonly AddressPool[]
-  /** Returns the ranges that the host and the swarm use. */
-  readonly takenRanges: () => Promise<readonly TakenRange[]>
+  /** Returns the ranges that the host and the swarm use, apart from that network. */
+  readonly takenRanges: (id: string) => Promise<readonly TakenRange[]>
 }
 
 /** Holds the networks by ID. Changes must not overlap. */
@@ -56,11 +57,16 @@ export class NetworkRegistry {
 
   /** Finds a network by ID, name or unique ID prefix. */
   find(reference: string): LocalNetwork | undefined {
-    const all = this.list()
-    const exact = this.#networks.get(reference) ?? all.find(({ name }) => name === reference)
+    const all = this.list().filter((network) => !isForTasks(network))
+    const exact =
+      all.find(({ id }) => id === reference) ?? all.find(({ name }) => name === reference)
     if (exact !== undefined || reference === '') return exact
     const matches = all.filter(({ id }) => id.startsWith(reference))
     return matches.length === 1 ? matches[0] : undefined
+  }
+
+  has(id: string): boolean {
+    return this.#networks.has(id)
   }
 
   /** @throws NOT_FOUND */
@@ -76,7 +82,7 @@ export class NetworkRegistry {
     assertNetworkName(name)
     assertBridgeOptions(request)
     this.#assertBridgeNameFree(name, options[BRIDGE_OPTION])
-    if (this.list().some((network) => network.name === name)) {
+    if (!isForTasks({ id: request.id ?? '' }) && this.find(name)?.name === name) {
       throw new SwarmError('ALREADY_EXISTS', `network with name ${name} already exists`)
     }
     const id = request.id ?? Buffer.from(this.#components.random.bytes(ID_BYTES)).toString('hex')
@@ -93,6 +99,7 @@ export class NetworkRegistry {
   }
 
   #emit(action: 'create' | 'destroy', { id, name }: LocalNetwork): void {
+    if (isForTasks({ id })) return
     const attributes = { name, type: 'bridge' }
     this.#components.events?.emit({ type: 'network', action, id, attributes })
   }
@@ -181,6 +188,6 @@ export class NetworkRegistry {
     const ours = others.flatMap(({ name, subnets }) =>
       subnets.map(({ subnet }) => ({ range: subnet, holder: `network ${name}` })),
     )
-    return [...ours, ...(await this.#components.takenRanges())]
+    return [...ours, ...(await this.#components.takenRanges(id))]
   }
 }

@@ -17,7 +17,12 @@ import type { KnownNames } from '../dns/responder.ts'
 import { Upstream } from '../dns/upstream.ts'
 import { isLoopbackAddress } from '../../store/port-addresses.ts'
 import type { Drivers } from './drivers.ts'
-import { isSwarmEndpoint, type LocalNetwork } from './local-network.ts'
+import {
+  PREDEFINED_NETWORK,
+  isSwarmEndpoint,
+  type Endpoint,
+  type LocalNetwork,
+} from './local-network.ts'
 import type { LocalNames } from './names.ts'
 import type { ConnectedContainer } from './network-files.ts'
 import type { BaseComponents } from '../../base/components.ts'
@@ -173,4 +178,21 @@ function findRoute(
   const local = networks.find((candidate) => candidate.id === network)
   const resolver = local?.gateway ?? gatewayOf(`${address}/${prefixLength}`)
   return { netns: kernel.links.namespacePath(id), address, resolver }
+}
+
+/** Returns the name servers of a container with these endpoints. */
+export function nameserversOf(
+  endpoints: readonly Endpoint[],
+  registry: { find(id: string): LocalNetwork | undefined },
+  resolvers: LocalResolvers,
+): readonly string[] {
+  const networks = endpoints.flatMap(({ network }) => registry.find(network) ?? [])
+  const overlay = endpoints.find(isSwarmEndpoint)
+  if (overlay !== undefined && networks.length === 0)
+    return [gatewayOf(`${overlay.address}/${overlay.prefixLength}`)]
+  const hasNames = overlay !== undefined || networks.some(({ name }) => name !== PREDEFINED_NETWORK)
+  return resolvers.serversFor(
+    networks.map(({ gateway }) => gateway),
+    { hasNames },
+  )
 }

@@ -1,7 +1,7 @@
 /** Wires the node-local networks to the host and the swarm. */
 import { NodeLocalNetworks } from '../../network/local/local-networks.ts'
 import type { LocalNetworksComponents } from '../../network/local/local-networks.ts'
-import type { LocalNetworksOptions } from '../../network/local/drivers.ts'
+import { purgeKernelState, type LocalNetworksOptions } from '../../network/local/drivers.ts'
 import type { HostPort } from '../../network/local/published-ports.ts'
 import type { Native, NativeLoad } from '../../host/addon.ts'
 import type { Keeper } from '../../host/keeper/keeper.ts'
@@ -35,6 +35,8 @@ export async function openLocalNetworks(
   options: Pick<LocalNetworksOptions, 'dataDirectory' | 'addressPools'>,
 ): Promise<NodeLocalNetworks> {
   const networks = await NodeLocalNetworks.open(buildComponents(dependencies), options)
+  const { networks: taskNetworks } = dependencies.kernel
+  if (taskNetworks !== undefined) taskNetworks.localNetworks = networks
   dependencies.keeper?.onReplaced(() => {
     networks.repair().catch((error: unknown) => {
       dependencies.log.warn({ err: error }, 'could not hand local networks to the new keeper')
@@ -50,7 +52,7 @@ export async function purgeLocalNetworks(
   dependencies: LocalNetworksDependencies,
   dataDirectory: string,
 ): Promise<void> {
-  await NodeLocalNetworks.purge(buildComponents(dependencies), { dataDirectory })
+  await purgeKernelState(buildComponents(dependencies), { dataDirectory })
 }
 
 function buildComponents({

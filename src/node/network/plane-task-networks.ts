@@ -4,9 +4,10 @@
  * and removing work the same way for either.
  */
 import { existsSync } from 'node:fs'
-import type { TaskNetworking, TaskNetworks } from '../../runtime/executor.ts'
-import { cannotEncryptError } from '../../runtime/encryption-error.ts'
-import { SwarmError } from '../../base/errors.ts'
+import type { TaskBridge, TaskNetworking, TaskNetworks } from '../../runtime/executor.ts'
+import { cannotEncryptError } from '../../runtime/network-errors.ts'
+import { defined } from '../../base/assert.ts'
+import { SwarmError, isDiskError, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Native } from '../../host/addon.ts'
 import type { NamespaceMaker } from '../../host/kernel-names.ts'
@@ -14,6 +15,8 @@ import { toIpv6Address } from '../../store/ipv6.ts'
 import { routeLoopbackAddress } from '../../network/dns/loopback-address.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { TaskLinks, type VethEnd, type TaskLink } from '../../network/plane/task-links.ts'
+import type { NodeLocalNetworks } from '../../network/local/local-networks.ts'
+import { instanceOf } from '../../network/local/task-bridges.ts'
 
 /** The part of a membership's data plane that is needed to connect tasks. */
 export interface TaskDataPlane {
@@ -42,6 +45,8 @@ export class PlaneTaskNetworks implements TaskNetworks, AsyncDisposable {
   readonly #links: TaskLinks
   /** Set by the membership's network while the node uses the kernel data plane. */
   plane: TaskDataPlane | undefined
+  /** Set once they have been opened. */
+  localNetworks: Pick<NodeLocalNetworks, 'attachTask' | 'detach' | 'placed'> | undefined
 
   private constructor(components: PlaneTaskNetworksComponents, links: TaskLinks) {
     this.#components = components
@@ -61,10 +66,28 @@ export class PlaneTaskNetworks implements TaskNetworks, AsyncDisposable {
     const { plane } = this
     if (plane === undefined) return this.#components.simple.attach(taskId, networking, create)
     const link = await prepareLink(taskId, networking, plane)
+    await this.#leaveBridges(taskId)
     const netns = await this.#links.attach(taskId, link, create)
     const [address = ''] = networking.cidr.split('/')
     await routeLoopbackAddress(this.#components, { netns, address, resolver: networking.gateway })
+    if (networking.bridges !== undefined) await this.#joinBridges(taskId, networking.bridges)
     return netns
+  }
+
+  async #joinBridges(taskId: string, bridges: readonly TaskBridge[]): Promise<void> {
+    const connections = bridges.map((each) => ({ ...each, network: instanceOf(each.network) }))
+    try {
+      await defined(this.localNetworks, 'the local networks').attachTask(taskId, connections)
+    } catch (cause) {
+      await this.#links.detach(taskId)
+      if (!isSwarmError(cause) || isDiskError(cause)) throw cause
+      // Unlike a rejected task, a failed one is tried again without a leader.
+      throw new SwarmError('RUNTIME_FAILED', `task ${taskId}: network setup failed`, { cause })
+    }
+  }
+
+  async #leaveBridges(taskId: string): Promise<void> {
+    if (this.localNetworks?.placed.has(taskId)) await this.localNetworks.detach(taskId)
   }
 
   /** Brings DNS up to date for running tasks, which an earlier release may have connected. */
@@ -90,8 +113,9 @@ export class PlaneTaskNetworks implements TaskNetworks, AsyncDisposable {
     return this.#links.restoreExtras(taskId, extras)
   }
 
-  detach(taskId: string): Promise<void> {
-    return this.#links.detach(taskId)
+  async detach(taskId: string): Promise<void> {
+    await this.#leaveBridges(taskId)
+    await this.#links.detach(taskId)
   }
 
   probe(id: string): Promise<void> {

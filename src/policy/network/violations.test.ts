@@ -44,9 +44,18 @@ test('rules are refused for services on host, macvlan and ipvlan networks', asyn
 test('a node refuses a task on the host network, even if it can enforce rules', async (t) => {
   const { store } = await startSwarm()
   const node = { ...nodeDraft('n0').description, enforcesNetworkRules: true }
-  const task = { networks: [{ networkId: 'host', aliases: [] }] }
+  const spec = { ContainerSpec: { Image: 'i' } }
+  const task = { spec, networks: [{ networkId: 'host', aliases: [] }] }
   t.regex(taskViolation(store, RULE, { task, node })?.reason ?? '', /the host network cannot be/)
-  t.is(taskViolation(store, RULE, { task: {}, node }), undefined)
+  t.is(taskViolation(store, RULE, { task: { spec }, node }), undefined)
+  const joined = {
+    spec: { ...spec, RunOptions: { networkOwner: 'vpn' } },
+    networks: [{ networkId: 'none', aliases: [] }],
+  }
+  t.regex(
+    taskViolation(store, RULE, { task: joined, node })?.reason ?? '',
+    /network of service vpn/,
+  )
 })
 
 test('a restricted task waits for a node that can enforce its rule', async (t) => {

@@ -1,5 +1,5 @@
 /** Finds the services for which network rules cannot be enforced. This module is pure. */
-import type { ServiceSpec } from '../../store/specs/spec.ts'
+import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { NetworkRule } from '../../store/tables/policy.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -9,9 +9,16 @@ import { enforcementObstacle, type NodeSupport } from './node-support.ts'
 import { isTarget } from './restrictions.ts'
 import { limitationsOf } from '../../store/tables/node-limitations.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
+import { isSubnetBridge } from '../../store/tables/networks.ts'
 
 /** Traffic on these kinds of network does not pass through the node's firewall for tasks. */
-const UNFILTERED_DRIVERS: ReadonlySet<string> = new Set(['host', 'macvlan', 'ipvlan'])
+const UNFILTERED_DRIVERS: ReadonlySet<string> = new Set([
+  'host',
+  'macvlan',
+  'ipvlan',
+  'node-local',
+  'shared',
+])
 
 interface NetworkKind {
   readonly name: string
@@ -32,7 +39,7 @@ export function networkViolations(
   const { Networks: taskNetworks } = spec.TaskTemplate
   const list = taskNetworks === undefined ? 'Networks' : 'TaskTemplate.Networks'
   return (taskNetworks ?? spec.Networks ?? []).flatMap(({ Target: target }, index) => {
-    const { name, driver } = describeNetwork(store, target)
+    const { name, driver } = describeNetwork(store, target, spec.TaskTemplate)
     if (!UNFILTERED_DRIVERS.has(driver)) return []
     const field = `${list}[${index}].Target`
     const network = networkText({ name, driver })
@@ -86,10 +93,10 @@ function ruleFailure(description: NodeDescription): string | undefined {
 export function taskViolation(
   store: Pick<StoreView, 'list'>,
   { name: rule, mode }: NetworkRule,
-  { task, node }: { readonly task: Pick<Task, 'networks'>; readonly node: NodeSupport },
+  { task, node }: { readonly task: Pick<Task, 'networks' | 'spec'>; readonly node: NodeSupport },
 ): Violation | undefined {
   const unfiltered = (task.networks ?? [])
-    .map(({ networkId }) => describeNetwork(store, networkId))
+    .map(({ networkId }) => describeNetwork(store, networkId, task.spec))
     .find(({ driver }) => UNFILTERED_DRIVERS.has(driver))
   if (unfiltered !== undefined) {
     const reason = `traffic on ${networkText(unfiltered)} cannot be filtered`
@@ -104,12 +111,19 @@ function networkText({ name, driver }: NetworkKind): string {
   return driver === 'host' ? 'the host network' : `the ${driver} network ${name}`
 }
 
-function describeNetwork(store: Pick<StoreView, 'list'>, target: string): NetworkKind {
+function describeNetwork(
+  store: Pick<StoreView, 'list'>,
+  target: string,
+  { RunOptions }: TaskSpec,
+): NetworkKind {
+  const owner = RunOptions?.networkOwner
+  if (owner !== undefined) return { name: `of service ${owner}`, driver: 'shared' }
   if (['host', 'none', 'bridge'].includes(target)) return { name: target, driver: target }
   const networks = store.list('networks').filter(({ isRemoved }) => isRemoved !== true)
   const found =
     networks.find(({ id }) => id === target) ??
     networks.find(({ spec }) => spec.Name === target) ??
     networks.find(({ id }) => id.startsWith(target))
-  return { name: found?.spec.Name ?? target, driver: found?.spec.Driver ?? '' }
+  const driver = found && isSubnetBridge(found) ? 'node-local' : (found?.spec.Driver ?? '')
+  return { name: found?.spec.Name ?? target, driver }
 }

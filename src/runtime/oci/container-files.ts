@@ -64,7 +64,8 @@ async function buildHostsFile(plan: TaskPlan): Promise<string> {
 /** A container without an address needs an entry only so that its domain name can be looked up. */
 function formatOwnHost({ task, networking, hostname }: TaskPlan): string {
   const { ContainerSpec: spec } = task.spec
-  const address = isOnHostNetwork(task) ? undefined : networking?.cidr.split('/')[0]
+  const own = networking?.bridges?.[0]?.address ?? networking?.cidr.split('/')[0]
+  const address = isOnHostNetwork(task) ? undefined : own
   if (address === undefined && domainNameOf(spec) === '') return ''
   return `${address ?? '127.0.1.1'}\t${ownHostNames(hostname, spec)}\n`
 }

@@ -9,10 +9,10 @@ export type Requests = Readonly<Record<string, boolean>>
 /** Returns the requests that only make sense on the host's kernel. */
 export function hostKernelRequests(plan: TaskPlan): Requests {
   const { isPrivileged, devices = [], deviceRules = [] } = settingsOf(plan)
-  const { network = '', pid, ipc, uts, cgroup } = plan.namespaces ?? {}
-  // Skein's own network namespaces are files. Only those of other containers are under /proc.
-  const sharesNamespace =
-    network.startsWith('/proc/') || [pid, ipc, uts, cgroup].some((path) => path !== undefined)
+  const { pid, ipc, uts, cgroup } = plan.namespaces ?? {}
+  const sharesNamespace = [plan.joinedNetwork, pid, ipc, uts, cgroup].some(
+    (each) => each !== undefined,
+  )
   return {
     'privileged mode': isPrivileged === true,
     devices: devices.length + deviceRules.length > 0,

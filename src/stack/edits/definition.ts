@@ -14,6 +14,7 @@ import { PROJECT_LABEL, type MountSpec, type ServiceSpec } from '../../store/spe
 import { stackFilters } from '../objects.ts'
 import { Declarations, isEditable } from '../../compose/sections/declarations.ts'
 import { serviceSection } from '../../compose/sections/service-section.ts'
+import { isGroupAnchor } from '../../store/specs/single-host.ts'
 
 /** The sections in which values are masked with asterisks. */
 const MASKED_SECTIONS: ReadonlySet<string> = new Set(['environment', 'driver_opts'])
@@ -66,6 +67,7 @@ function omittedSettings({ TaskTemplate: template, Mode }: ServiceSpec): string[
 
 function omittedMountSettings(mount: MountSpec): string[] {
   const { Target, TmpfsOptions, BindOptions: bind = {} } = mount
+  if (isGroupAnchor(mount.Source)) return ['its tie to the node of other services']
   const hostPath = anchoredPathOf(mount)
   if (hostPath !== undefined) return [`its tie to the node that has ${hostPath}`]
   if (archiveOf(mount) !== undefined) return [`the local files at ${Target}`]

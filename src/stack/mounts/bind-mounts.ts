@@ -58,6 +58,6 @@ export async function replaceBinds(draft: StackDraft, survey: PathSurvey): Promi
   return { loaded: draft.result(), notices: [...notices], uploads, dataFolders }
 }
 
-function deploymentError(problems: readonly string[]): SwarmError {
+export function deploymentError(problems: readonly string[]): SwarmError {
   return new SwarmError('INVALID_ARGUMENT', [...new Set(problems), NOTHING_DEPLOYED].join('\n'))
 }

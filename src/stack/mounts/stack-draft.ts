@@ -6,14 +6,16 @@ import { defined } from '../../base/assert.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import type { SecretOrConfig, Service } from '../../compose/schema.ts'
 import type { Mount } from '../../compose/short-forms.ts'
-import { objectName } from '../../compose/stack-names.ts'
+import { nameInSwarm, objectName } from '../../compose/stack-names.ts'
 import { FILES_LABEL, archivePartPath } from '../../store/specs/compose-mounts.ts'
 import { PIN, VOLUMES_LABEL } from '../../store/specs/service-labels.ts'
-import type { TaskSpec } from '../../store/specs/spec.ts'
+import type { Labels, TaskSpec } from '../../store/specs/spec.ts'
 import type { Content } from './archives.ts'
 import type { LocalSource } from '../readable-changes.ts'
 import type { TaskJson } from '../../api/services/task-json.ts'
 import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
+import { ownValue } from '../../base/reserved-key.ts'
+import type { Path } from '../../compose/errors.ts'
 
 /** A secret's name has at most 64 characters, including the hash, the part and the version. */
 const READABLE_LENGTH_MAX = 44
@@ -122,13 +124,27 @@ export class StackDraft {
 
   /** Returns what the service runs now, if it has been deployed. */
   deployed(service: string): TaskSpec | undefined {
+    return this.deployedService(service)?.Spec.TaskTemplate
+  }
+
+  deployedService(service: string): ServiceJson | undefined {
     const name = this.fullName(service)
-    return this.swarm.services.find(({ Spec }) => Spec.Name === name)?.Spec.TaskTemplate
+    return this.swarm.services.find(({ Spec }) => Spec.Name === name)
+  }
+
+  /** Returns the names that the service's named volumes have in the swarm. */
+  volumeNames(service: string): string[] {
+    const declared = { ...this.loaded.stack.volumes, ...this.#volumes }
+    return (this.service(service).volumes ?? []).flatMap(({ type, source }) =>
+      type === 'volume' && source
+        ? nameInSwarm(this.#name, source, ownValue(declared, source))
+        : [],
+    )
   }
 
   /** Returns the IDs of the nodes on which the service runs now. */
   nodesRunning(service: string): string[] {
-    const id = this.swarm.services.find(({ Spec }) => Spec.Name === this.fullName(service))?.ID
+    const id = this.deployedService(service)?.ID
     return this.swarm.tasks.flatMap(({ ServiceID, NodeID = '', Status }) =>
       ServiceID === id && Status.State === 'running' ? NodeID : [],
     )
@@ -148,7 +164,10 @@ export class StackDraft {
   }
 
   refuse({ service, index }: Bind, message: string): void {
-    const path = ['services', service, 'volumes', index]
+    this.refuseAt(['services', service, 'volumes', index], message)
+  }
+
+  refuseAt(path: Path, message: string): void {
     this.problems.push(this.loaded.errorAt(path, message).message)
   }
 
@@ -193,9 +212,12 @@ export class StackDraft {
   }
 
   pin(service: string): void {
+    this.label(service, { [VOLUMES_LABEL]: PIN })
+  }
+
+  label(service: string, added: Labels): void {
     const { deploy } = this.service(service)
-    const labels = { ...deploy?.labels, [VOLUMES_LABEL]: PIN }
-    this.#change(service, { deploy: { ...deploy, labels } })
+    this.#change(service, { deploy: { ...deploy, labels: { ...deploy?.labels, ...added } } })
   }
 
   constrain(service: string, added: readonly string[]): void {

@@ -15,6 +15,7 @@ import { combinedError, type StackSource, type Issue } from '../../compose/stack
 import { noFiles } from './no-files.ts'
 import { TOO_COMPLEX_ADVICE, type LoadReport, type LoadRequest, type Outline } from './protocol.ts'
 import type { Service, StackFile } from '../../compose/schema.ts'
+import { SINGLE_NODE_KEY, wantsSingleNode } from '../../compose/dialect/single-host.ts'
 
 /** Planning compares every service, and every published port, with all the others. */
 const SERVICES_MAX = 200
@@ -54,7 +55,10 @@ function load({ name, Content, Variables: environment = {}, Compose }: LoadReque
     dialect: Compose === true ? 'compose' : 'swarm',
     onSource,
   })
-  const stack = { ...loaded.stack, extensions: {} }
+  const stack = {
+    ...loaded.stack,
+    extensions: wantsSingleNode(loaded.stack) ? { [SINGLE_NODE_KEY]: true } : {},
+  }
   const outline = sources[0] === undefined ? ([1] as const) : outlineOf(sources[0].tree)
   checkCounts(stack)
   const measure = sizeCheck()

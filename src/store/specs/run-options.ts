@@ -11,6 +11,7 @@ import { kernelOptions } from './kernel-options.ts'
 import type { Labels, RunOptions, ServiceSpec } from './spec.ts'
 import { identityPath } from './spiffe-id.ts'
 import { USERNS_LABEL, parseUsernsMode } from './user-namespace.ts'
+import { NETWORK_OWNER_LABEL } from './single-host.ts'
 
 /** Names the runtime that runs the service's tasks, such as `containerd`. */
 export const RUNTIME_LABEL = 'skein.runtime'
@@ -37,8 +38,9 @@ export function withRunOptions(spec: ServiceSpec, available: Features): ServiceS
   const labels = spec.Labels ?? {}
   const identity = labels[IDENTITY_LABEL] === 'on' ? identityPath(spec) : undefined
   const kernel = available.kernelOptions ? kernelOptions(labels) : {}
+  const networkOwner = available.singleHost ? labels[NETWORK_OWNER_LABEL] : undefined
   const options = available.runOptions
-    ? withoutUndefined({ ...parseRunOptions(labels), ...kernel, identity })
+    ? withoutUndefined({ ...parseRunOptions(labels), ...kernel, identity, networkOwner })
     : {}
   const isEmpty = Object.keys(options).length === 0
   return { ...spec, TaskTemplate: isEmpty ? template : { ...template, RunOptions: options } }

@@ -35,6 +35,7 @@ import {
 } from './volume-failover.ts'
 import { REMOVE_KEPT_LABEL, STANDBY_LABEL, STANDBY_VALUES, parseStandby } from './standby.ts'
 import { PER_SITE_LABEL, PER_SITE_VALUES, parsePerSite } from './site-replicas.ts'
+import { SINGLE_HOST_LABELS } from './single-host.ts'
 
 /**
  * With the value `client-ip`, a client is always sent to the same replica, whichever node it
@@ -45,9 +46,7 @@ export const AFFINITY_LABEL = 'skein.affinity'
 /** How the kernel picks a replica, one of {@link SCHEDULERS}. */
 export const SCHEDULER_LABEL = 'skein.scheduler'
 
-/**
- * With the value `v2`, each connection to a published TCP port starts with a PROXY protocol header.
- */
+/** With the value `v2`, each connection to a published TCP port starts with a PROXY header. */
 export const PROXY_PROTOCOL_LABEL = 'skein.proxy-protocol'
 
 /**
@@ -197,6 +196,7 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   ),
   row(IDENTITY_LABEL, 'Gives the tasks a SPIFFE identity.', ON_OR_OFF, 'identities'),
   ...rows(KERNEL_LABELS, 'kernelOptions'),
+  ...rows(SINGLE_HOST_LABELS, 'singleHost'),
   row(
     LOCALITY_LABEL,
     "Keeps the service's traffic within the caller's site.",

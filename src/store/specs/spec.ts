@@ -262,6 +262,8 @@ export interface RunOptions extends HostAccess, KernelOptions {
   readonly userns?: 'remap' | 'host'
   /** The path of the task's SPIFFE ID, such as `/shop/web`. Requires the `identities` feature. */
   readonly identity?: string
+  /** The service whose network stack the task uses. Requires the `singleHost` feature. */
+  readonly networkOwner?: string
 }
 
 /** The template of a service's tasks. */

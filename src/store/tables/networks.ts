@@ -12,7 +12,7 @@ import type { StoredObject, TableDefinition } from '../table-definition.ts'
 export interface Network extends StoredObject {
   readonly spec: NetworkSpec
   /**
-   * CIDR range for virtual addresses (overlay) or task addresses (macvlan, ipvlan). The allocator
+   * CIDR range for virtual addresses (overlay) or task addresses (other drivers). The allocator
    * uses the range that the user specified, or else takes one from the cluster's pools.
    */
   readonly subnet?: string
@@ -31,8 +31,13 @@ export interface NetworkAttachment {
   readonly networkId: string
   /** Additional names for the service on this network. */
   readonly aliases: readonly string[]
-  /** Only set if the network assigns its own addresses to tasks (macvlan, ipvlan). */
+  /**
+   * Only set if the network assigns its own addresses to tasks. An endpoint has one if all of its
+   * service's tasks get the same.
+   */
   readonly address?: string
+  /** A fixed IPv6 address on a bridge with a subnet. */
+  readonly ipv6Address?: string
 }
 
 /** A service's address on one network. It is the same on every node for the life of the service. */
@@ -49,6 +54,11 @@ export const ENCRYPTED_OPTION = 'encrypted'
 export function isEncrypted({ spec }: Pick<Network, 'spec'>): boolean {
   const { Driver: driver = '', Options: options = {} } = spec
   return (driver === '' || driver === 'overlay') && options[ENCRYPTED_OPTION] !== undefined
+}
+
+/** Whether the network is a bridge with a subnet, on which each task has a second interface. */
+export function isSubnetBridge({ spec }: Pick<Network, 'spec'>): boolean {
+  return spec.Driver === 'bridge' && (spec.IPAM?.Config ?? []).length > 0
 }
 
 /** @throws PERMISSION_DENIED unless standalone containers may attach to the network */

@@ -28,6 +28,7 @@ import type { PairVolume } from '../methods.ts'
 import type { NodeCopies } from '../node-copies.ts'
 import { KEPT_LABEL, oldestFirst } from './kept-labels.ts'
 import type { PairRecord, PairRecords } from './pair-records.ts'
+import { isGroupAnchor } from '../../../store/specs/single-host.ts'
 
 /** The stored time of an unchanged copy may lag by this share of the maximum age. */
 const STORED_AGE_SHARE = 0.25
@@ -303,6 +304,7 @@ export class PairData {
       const ContainerSpec = { ...task.spec.ContainerSpec, Mounts: mountsOf(task) }
       const mounts = localMounts({ ContainerSpec })
       const tied = mounts.find((mount) => {
+        if (isGroupAnchor(mount.Source)) return false
         return anchoredPathOf(mount) !== undefined || Object.keys(driverOptions(mount)).length > 0
       })
       this.names = volumeNames(store, task, mounts)
