@@ -107,7 +107,7 @@ const absolute = (path: string, directory = '/'): string => posix.resolve(direct
 
 function composeMeaning(config: Config): object {
   const services = entries(config.services).map(([name, service]) => {
-    const { image = `${config.name}-${name}`.toLowerCase(), build, deploy = {} } = service
+    const { image, build, deploy = {} } = service
     const { cpus = 0, memory } = deploy.resources?.limits ?? {}
     const dependencies = entries(service.depends_on).filter(([other]) => other in config.services)
     const networks = entries(service.networks).map(([key, network]) =>
@@ -242,6 +242,8 @@ function skeinMeaning({ files, environment }: Project): object {
       const recipe = builds.find(({ service }) => service === key)?.recipe
       const meaning = {
         ...specMeaning(spec, key),
+        // Compose prints no name for an image that it would name itself.
+        image: loaded.stack.services[key]?.image && spec.Labels?.['com.docker.stack.image'],
         build: recipe && line(recipe.context, recipe.target, ...pairs(recipe.args)),
         dependencies: sorted(
           dependenciesOf(stack.services, key).map((other) => line(other.name, other.condition)),
@@ -274,7 +276,6 @@ function specMeaning(spec: Config, name: string): object {
       ? absolute(Source)
       : (Source?.replace(/.*-[\da-f]{8}-1$/, '') ?? pages(TmpfsOptions?.Options[0]?.[1]))
   return {
-    image: spec.Labels['com.docker.stack.image'],
     process: [container.Command ?? [], container.Args ?? []],
     environment: sorted(
       Env.filter((entry) => entry.includes('=')).map((entry) =>

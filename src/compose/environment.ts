@@ -58,11 +58,12 @@ export function withEnvironment(service: Service, name: string, scope: Scope): S
   return Object.keys(environment).length === 0 ? service : { ...service, environment }
 }
 
-/** In Compose, an included file's variables fill in `environment`, but do not reach `env_file`. */
+/** In Compose, the variables of an included file fill in a list in `environment`, and no more. */
 export function withPassedValues(content: StackFile, variables: Variables): StackFile {
-  const services = mapValues(content.services ?? {}, (service) => {
-    const { environment } = service
-    return environment ? { ...service, environment: passed(environment, variables) } : service
+  const services = mapValues(content.services ?? {}, (service: Service) => {
+    const { environment = {}, notations } = service
+    if (notations?.['environment'] !== 'list') return service
+    return { ...service, environment: passed(environment, variables) }
   })
   return { ...content, services }
 }

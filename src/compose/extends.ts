@@ -6,17 +6,20 @@
 import { dirname, resolve } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { ownValue } from '../base/reserved-key.ts'
+import { hasPath } from './document.ts'
+import type { Path } from './errors.ts'
 import { mergeFiles } from './merge.ts'
-import type { Service, StackFile } from './schema.ts'
+import type { Dialect, Service, StackFile } from './schema.ts'
 import { absolutePath, resolvePaths, withAbsolutePaths } from './specs/resolve-content.ts'
 import type { PathScope } from './specs/resolve-content.ts'
 import { errorAtPath, type StackSource } from './stack-source.ts'
 
+const COMMAND_OPTIONS = ['command', 'entrypoint'] as const
+
 interface ServiceReader {
   /** The services of the files that this one includes, which are already complete. */
   readonly included: Readonly<Record<string, Service>>
-  /** The context of a `build` without one in an extended file. Undefined means the project's. */
-  readonly defaultContext: string | undefined
+  readonly dialect: Dialect | undefined
   exists(file: string): boolean
   /** Reads one service from a file. The file's other services need not be valid. */
   read(file: string, service: string): readonly StackSource[]
@@ -32,20 +35,32 @@ interface Link {
 }
 
 /**
- * Returns the file's services with everything that they inherit.
+ * Returns the file's services with everything that they inherit, and the paths at which an
+ * inherited null discards the command of an earlier file.
  * @throws INVALID_ARGUMENT with file and line
  */
 export function extendedServices(
   source: StackSource,
   scope: PathScope,
   reader: ServiceReader,
-): Record<string, Service> {
-  const services = Object.keys(source.content.services ?? {}).map((name) => {
+): { readonly services: Record<string, Service>; readonly cleared: readonly Path[] } {
+  const services: [string, Service][] = []
+  const cleared: Path[] = []
+  for (const name of Object.keys(source.content.services ?? {})) {
     const chain = chainOf({ name, source, scope, isBaseFile: false }, reader)
-    const service = chain.reduceRight((base, link) => inherit(base, link, reader), {})
-    return [name, service] as const
-  })
-  return Object.fromEntries(services)
+    const service = chain.reduceRight<Service>((base, link) => inherit(base, link, reader), {})
+    services.push([name, service])
+    for (const option of reader.dialect === 'compose' ? COMMAND_OPTIONS : []) {
+      const isNull = service[option] === undefined && chain.some((link) => hasNull(link, option))
+      if (isNull) cleared.push(['services', name, option])
+    }
+  }
+  return { services: Object.fromEntries(services), cleared }
+}
+
+function hasNull(link: Link, option: (typeof COMMAND_OPTIONS)[number]): boolean {
+  const isWritten = hasPath(link.source.tree, ['services', link.name, option])
+  return isWritten && serviceOf(link)?.[option] === undefined
 }
 
 /** Returns the service, followed by its base, the base of that, and so on. */
@@ -93,9 +108,11 @@ function readBase(
 }
 
 /** A service that an included file defines too has that definition between its base and its own. */
-function inherit(base: Service, link: Link, { included, defaultContext }: ServiceReader): Service {
+function inherit(base: Service, link: Link, { included, dialect }: ServiceReader): Service {
   const { extends: _extends, ...declared } = serviceOf(link) ?? {}
   const resolved = resolvePaths({ services: { [link.name]: declared } }, link.scope)
+  // Compose leaves a missing build context to the project.
+  const defaultContext = dialect === 'compose' ? undefined : '.'
   const own = link.isBaseFile ? withAbsolutePaths(resolved, link.scope, defaultContext) : resolved
   // A tag on the whole service applies to earlier files, not to the service's base.
   const cleared = link.source.cleared.filter((path) => path.length > 2)

@@ -158,10 +158,17 @@ class Loader {
     return isFile ? this.#withDotEnv(path, outer) : copyVariables(outer)
   }
 
-  #withDotEnv(file: string, outer: Variables): Variables {
+  /** A later file overrides an earlier one. In Compose, it can also refer to it. */
+  #withFiles(files: readonly string[], outer: Variables): Variables {
+    return this.#options.dialect === 'compose'
+      ? files.reduce((earlier, file) => this.#withDotEnv(file, outer, earlier), outer)
+      : files.reduceRight((later, file) => this.#withDotEnv(file, later), outer)
+  }
+
+  #withDotEnv(file: string, outer: Variables, earlier?: Variables): Variables {
     const { access, dialect } = this.#options
     const text = access.readText(file, { keepsCrLf: dialect === 'compose' })
-    return withDotEnv({ file, text, dialect }, outer, this.#notice)
+    return withDotEnv({ file, text, dialect }, outer, this.#notice, earlier)
   }
 
   load(files: readonly string[], scope: FileScope): StackFile {
@@ -183,9 +190,9 @@ class Loader {
           !Object.hasOwn(bases, name) || !Object.hasOwn(source.content.services ?? {}, name),
       )
       merged = mergeFiles(merged, { ...included, services: Object.fromEntries(others) }, [])
-      const services = extendedServices(source, scope, {
+      const { services, cleared } = extendedServices(source, scope, {
         included: bases,
-        defaultContext: dialect === 'compose' ? undefined : '.',
+        dialect,
         exists: (file) => access.kindOf(file) !== undefined,
         read: (file, service) => readStackSources(file, reading, service),
       })
@@ -193,7 +200,7 @@ class Loader {
         if (!this.#serviceVariables.has(name)) this.#serviceVariables.set(name, scope.variables)
       }
       const content = { ...resolvePaths(source.content, scope), services }
-      merged = mergeFiles(merged, content, source.cleared)
+      merged = mergeFiles(merged, content, [...source.cleared, ...cleared])
     }
     if (this.#sources.length === 0) throw emptyFileError(files[0] ?? '-')
     return merged
@@ -209,10 +216,9 @@ class Loader {
       const directory = absolutePath(item.project_directory ?? dirname(files[0] ?? '.'), scope)
       const variableFiles = item.env_file?.map((path) => absolutePath(path, scope))
       const variables =
-        variableFiles?.reduceRight(
-          (outer, path) => this.#withDotEnv(path, outer),
-          scope.variables,
-        ) ?? this.loadVariables(directory, scope.variables)
+        variableFiles === undefined
+          ? this.loadVariables(directory, scope.variables)
+          : this.#withFiles(variableFiles, scope.variables)
       const inner = { directory, variables, depth: depth + 1 }
       const content = withAbsolutePaths(this.load(files, inner), inner, '.')
       const isCompose = this.#options.dialect === 'compose'

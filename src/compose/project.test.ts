@@ -113,6 +113,21 @@ test('the forms that Compose accepts have the meaning that it gives them', (t) =
   t.regex(loadWeb('command: a && b').notices.join(), /:4: .* ends before "&&"/)
 })
 
+test('an included file has its own variables, and a null command is inherited', (t) => {
+  const files = {
+    'a.env': 'A=a',
+    'b.env': 'B=$A',
+    'part.yaml': 'services: {list: {environment: [B]}, map: {environment: {B: }}}',
+    'compose.override.yaml': 'services: {base: {command: }, web: {extends: base}}',
+  }
+  const lines = 'command: a\ninclude: [{path: part.yaml, env_file: [a.env, b.env]}]'
+  t.like(loadWeb(lines, files).stack.services, {
+    list: { environment: { B: 'a' } },
+    map: { environment: { B: null } },
+    web: { command: undefined },
+  })
+})
+
 test('a form that Compose reads in a surprising way is refused with its line', (t) => {
   const reset = '\n---\nservices: {web: {environment: {A: !reset null}}}'
   const cases = {
