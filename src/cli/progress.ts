@@ -13,7 +13,7 @@ import type { CommandContext } from './parser/command.ts'
 import { Screen } from './progress-screen.ts'
 import { isRollingBack, progressLine } from '../stack/progress/progress-state.ts'
 import type { ProgressOptions, ServiceProgress } from '../stack/progress/progress-state.ts'
-import { keepsTryingText } from '../stack/progress/progress-timeout.ts'
+import { SLOW_START_HINTS, keepsTryingText } from '../stack/progress/progress-timeout.ts'
 import { watchServices, type Observation } from '../stack/progress/service-watch.ts'
 import { convergenceResult, type DeploymentResult } from '../stack/result.ts'
 import { progressTimeoutMs } from './progress-timeout.ts'
@@ -135,11 +135,13 @@ export class ConvergenceWait {
     return this.#reportInterruption()
   }
 
-  async #show({ state, remainingMs, services, tasks, nodes }: Observation): Promise<void> {
+  async #show(observation: Observation): Promise<void> {
+    const { state, remainingMs, isSlowStart, services, tasks, nodes } = observation
     this.#services = services
     const nowMs = this.#context.now()
     // Scripts may read the progress lines, so only a terminal gets the hints while it waits.
     const hints = this.#context.console.isTerminal ? waitingHints(services) : []
+    if (isSlowStart) hints.push(...SLOW_START_HINTS)
     this.#screen.show([...this.#options.lines(services, nowMs), ...hints])
     this.#screen.showFetches(fetchLines(tasks, nodes), nowMs)
     await this.#describeNewFailures()

@@ -16,6 +16,7 @@ import type { UploadRequest } from '../store/tables/deployments.ts'
 import type { DeployContext } from './deploy-context.ts'
 import { needsPromotion, promotionLines } from './progress/canary-progress.ts'
 import { fetchProgress, progressLine, type ServiceProgress } from './progress/progress-state.ts'
+import { SLOW_START_HINTS } from './progress/progress-timeout.ts'
 import { watchServices, type Observation } from './progress/service-watch.ts'
 import { DeploymentStop, culpritOf, resultOf } from './result.ts'
 import { needsForcedRetry } from './stopped-services.ts'
@@ -40,7 +41,7 @@ export interface Gate {
   readonly isDeployed: (service: ServiceJson) => boolean
 }
 
-type Poll = Pick<Observation, 'state' | 'isExtended'> & { readonly progress: ServiceProgress }
+type Poll = Pick<Observation, 'state' | 'isSlowStart'> & { readonly progress: ServiceProgress }
 
 export class StepWaits {
   readonly #context: WaitContext
@@ -64,7 +65,7 @@ export class StepWaits {
   ): AsyncGenerator<Poll> {
     const rules = { ids: [id], condition, timeoutMs, isUnattended: this.#settings.Unattended }
     for await (const seen of watchServices(this.#context, rules, this.#signal))
-      yield { state: seen.state, isExtended: seen.isExtended, progress: at(seen.services, 0) }
+      yield { state: seen.state, isSlowStart: seen.isSlowStart, progress: at(seen.services, 0) }
   }
 
   async forStart({ id, dependent }: Gate): Promise<void> {
@@ -97,6 +98,7 @@ export class StepWaits {
   async atGate(gate: Gate): Promise<boolean> {
     const { dependent } = gate
     let last: ServiceProgress | undefined
+    const hints = [...SLOW_START_HINTS]
     for await (const poll of this.#watch(gate.id, gate.condition)) {
       const { state, progress } = poll
       const { Name: name } = progress.service.Spec
@@ -111,6 +113,7 @@ export class StepWaits {
       if (state === 'ready') return last !== undefined
       if (last === undefined) this.#announce(name, dependent)
       this.#reportStart(progress, last)
+      if (poll.isSlowStart) for (const hint of hints.splice(0)) this.#context.print(hint)
       last = progress
       await this.#context.onWait(waitOf(poll, 'dependency'))
     }
@@ -264,26 +267,26 @@ function runningTaskIds({ slots }: ServiceProgress): string[] {
 
 /** Describes a wait for one service, which is `usual` unless its canaries need an operator. */
 function waitOf(
-  { state, isExtended, progress }: Poll,
+  { state, isSlowStart, progress }: Poll,
   usual: DeploymentWait['For'],
 ): DeploymentWait {
   const operator = needsPromotion(progress.service) ? 'promotion' : 'canaries'
   const For = state === 'unpromoted' ? operator : usual
-  return { For, Service: progress.service.Spec.Name, ...yielding(isExtended, [progress]) }
+  return { For, Service: progress.service.Spec.Name, ...yielding(isSlowStart, [progress]) }
 }
 
 /** Describes the wait for all the services of a stack. */
-export function convergenceWait({ state, isExtended, services }: Observation): DeploymentWait {
+export function convergenceWait({ state, isSlowStart, services }: Observation): DeploymentWait {
   const canaries = services.filter(({ service }) => service.SkeinCanary !== undefined)
   const progress = canaries.find(({ service }) => needsPromotion(service)) ?? canaries[0]
   if (state !== 'unpromoted' || progress === undefined)
-    return { For: 'services', ...yielding(isExtended, services) }
-  return waitOf({ state, isExtended, progress }, 'services')
+    return { For: 'services', ...yielding(isSlowStart, services) }
+  return waitOf({ state, isSlowStart, progress }, 'services')
 }
 
 /** A deployment whose tasks fail or have no node gives way, because the next may be the remedy. */
-function yielding(isExtended: boolean, services: readonly ServiceProgress[]): { Yields?: true } {
-  return isExtended || services.some(isStuck) ? { Yields: true } : {}
+function yielding(isSlowStart: boolean, services: readonly ServiceProgress[]): { Yields?: true } {
+  return isSlowStart || services.some(isStuck) ? { Yields: true } : {}
 }
 
 function isStuck({ isConverged, tasks, slots }: ServiceProgress): boolean {

@@ -26,10 +26,25 @@ test('a slow start extends the wait by an hour, unless it follows a crash', (t) 
     const timeout = new ProgressTimeout(0, limitMs)
     let count = 0
     while (!timeout.hasExpired(count * 60_000, { services: [], tasks, done: 0 })) count += 1
-    t.is(timeout.isExtended, count * 60_000 > limitMs)
     return count
   }
   t.is(minutes(slowStartError(time)), 65)
   t.is(minutes(slowStartError(time), 60_000), 1)
   t.is(minutes('task: non-zero exit (1)'), 5)
+})
+
+test('a slow start is recognised early, whatever the timeout', (t) => {
+  const Status = { State: 'starting', Message: startMessage(1), Timestamp: '' }
+  const snapshot = {
+    services: [],
+    tasks: [{ CreatedAt: '1', Spec: {}, Status } as TaskJson],
+    done: 0,
+  }
+  for (const limitMs of [0, 120_000, TIMEOUT_DEFAULT_MS]) {
+    const timeout = new ProgressTimeout(0, limitMs)
+    timeout.hasExpired(10_000, snapshot)
+    t.false(timeout.isSlowStart)
+    timeout.hasExpired(30_000, snapshot)
+    t.true(timeout.isSlowStart)
+  }
 })

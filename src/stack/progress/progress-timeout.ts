@@ -11,6 +11,14 @@ export const TIMEOUT_DEFAULT_MS = 300_000
 /** How much longer to wait for a slow start. The shorter attempts add up to about one more. */
 const SLOW_START_WAIT_MS = 2 * START_TIME_MAX_MS
 
+/** After this long, the user is told about a slow start, and the next deployment may take over. */
+const SLOW_START_NOTICE_MS = 30_000
+
+export const SLOW_START_HINTS = [
+  'Waiting for a health check to pass. A slow start can extend this wait by up to an hour.',
+  'Press Ctrl-C to stop waiting. If the check or the service is wrong, correct it and deploy again.',
+]
+
 /** Tracks the time since any task last started or made progress. */
 export class ProgressTimeout {
   readonly limitMs: number
@@ -24,9 +32,8 @@ export class ProgressTimeout {
     this.limitMs = limitMs
   }
 
-  /** Whether the limit would have been reached, were it not for a slow start. */
-  get isExtended(): boolean {
-    return this.#slowStartMs > 0 && this.#idleMs + this.#slowStartMs >= this.limitMs
+  get isSlowStart(): boolean {
+    return this.#slowStartMs >= SLOW_START_NOTICE_MS
   }
 
   /**
@@ -43,24 +50,25 @@ export class ProgressTimeout {
   ): boolean {
     const elapsedMs = nowMs - this.#lastCheckMs
     this.#lastCheckMs = nowMs
+    const isStarting = snapshot.tasks.some((task) => hasTimeToStart(task, snapshot.tasks))
+    if (isStarting) this.#slowStartMs += elapsedMs
+    // A user who shortens the timeout wants an early answer, even if a task has time left.
+    const isExcused =
+      isStarting && this.limitMs >= TIMEOUT_DEFAULT_MS && this.#slowStartMs <= SLOW_START_WAIT_MS
     if (snapshot.done > this.#maxDoneCount) {
       this.#maxDoneCount = snapshot.done
       this.#idleMs = 0
       this.#slowStartMs = 0
-    } else if (this.#awaitsSlowStart(snapshot.tasks)) {
-      this.#slowStartMs += elapsedMs
-    } else if (!isAnyInProgress(snapshot.tasks) && !snapshot.services.some(isInTimedWait)) {
+    } else if (
+      !isExcused &&
+      !isAnyInProgress(snapshot.tasks) &&
+      !snapshot.services.some(isInTimedWait)
+    ) {
       this.#idleMs += elapsedMs
     }
     // Allow for the delay between the batches of a rolling update.
     const delaysNs = snapshot.services.map(({ Spec }) => Spec.UpdateConfig?.Delay ?? 0)
     return this.limitMs > 0 && this.#idleMs >= this.limitMs + Math.max(0, ...delaysNs) / 1e6
-  }
-
-  /** A user who shortens the timeout wants an early answer, even if a task has time left. */
-  #awaitsSlowStart(tasks: readonly TaskJson[]): boolean {
-    if (this.limitMs < TIMEOUT_DEFAULT_MS || this.#slowStartMs >= SLOW_START_WAIT_MS) return false
-    return tasks.some((task) => hasTimeToStart(task, tasks))
   }
 }
 

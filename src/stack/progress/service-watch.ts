@@ -32,8 +32,8 @@ export interface Observation extends ProgressSnapshot {
   readonly state: 'waiting' | 'verifying' | 'ready' | 'unpromoted' | 'failed' | 'timed-out'
   /** While verifying, how much longer the tasks must stay up. */
   readonly remainingMs: number
-  /** Whether the wait has outlasted its timeout because a task is slow to start. */
-  readonly isExtended: boolean
+  /** Whether the wait is taking long because a Compose service has not become healthy. */
+  readonly isSlowStart: boolean
 }
 
 export type WatchContext = Pick<DeployContext, 'client' | 'now' | 'pause'>
@@ -85,12 +85,12 @@ class Judge {
     snapshot: ProgressSnapshot,
     areMet: boolean,
     nowMs: number,
-  ): Pick<Observation, 'state' | 'remainingMs' | 'isExtended'> {
+  ): Pick<Observation, 'state' | 'remainingMs' | 'isSlowStart'> {
     if (!areMet) this.#stable = undefined
     const remainingMs = areMet ? this.#remainingMs(snapshot.services, nowMs) : Infinity
     const state = this.#state(snapshot, remainingMs, nowMs)
     if (state === 'unpromoted') this.#timeout = new ProgressTimeout(nowMs, this.#rules.timeoutMs)
-    return { state, remainingMs, isExtended: this.#timeout.isExtended }
+    return { state, remainingMs, isSlowStart: this.#timeout.isSlowStart }
   }
 
   #state(snapshot: ProgressSnapshot, remainingMs: number, nowMs: number): Observation['state'] {
