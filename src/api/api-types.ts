@@ -1,5 +1,5 @@
 /** The core's `/skein/` routes. Each feature declares its own in its `api-types.ts`. */
-import type { EditState, FileEdit } from '../store/specs/local-volume.ts'
+import type { EditResult, FileEdit } from '../store/specs/local-volume.ts'
 import type { DockerVolumeJson } from './nodes/docker-host.ts'
 import type { input } from 'zod'
 import type { Step, DryRunProblem } from './dry-run/steps.ts'
@@ -320,7 +320,7 @@ declare module '../http/skein-routes.ts' {
     'POST /skein/volumes/{name}/edits': {
       access: 'change'
       request: { Files: readonly FileEdit[] }
-      response: { States: readonly EditState[] }
+      response: EditResult
     }
     /**
      * Check which of the paths a node lacks, whether it meets the placement constraints, and which

@@ -12,7 +12,8 @@ import type { DiskSpace } from '../host/reclaimer.ts'
 import { openUnlinkedFile } from '../host/files/unlinked-file.ts'
 import { SwarmError, ignoreErrno } from '../base/errors.ts'
 import { isExternalVolume, type Volume, type VolumeFiles } from '../store/specs/local-volume.ts'
-import type { EditState, FileEdit } from '../store/specs/local-volume.ts'
+import type { EditResult, EditState, FileEdit } from '../store/specs/local-volume.ts'
+import { replacedFilesPath } from '../volumes/volume-directories.ts'
 import { decompress } from '../image/archives/decompression.ts'
 import type { NodeContainerOperations } from './container-operations.ts'
 import { VolumePauses, type VolumePauseComponents } from './volume-pauses.ts'
@@ -69,7 +70,7 @@ export class NodeVolumeFiles implements VolumeFiles {
     return warnings
   }
 
-  async edit(name: string, edits: readonly FileEdit[]): Promise<EditState[]> {
+  async edit(name: string, edits: readonly FileEdit[]): Promise<EditResult> {
     const { volumes } = this.#components
     const { editFile } = await import('./volume-edits.ts')
     return await volumes.exclusively([name], async () => {
@@ -78,7 +79,7 @@ export class NodeVolumeFiles implements VolumeFiles {
         await volumes.identities.beforeWrite(name, 'changed')
       const states: EditState[] = []
       for (const edit of edits) states.push(await editFile(volume, edit))
-      return states
+      return { States: states, ReplacedDirectory: replacedFilesPath(volume) }
     })
   }
 

@@ -3,16 +3,18 @@
  * (docs/internals/compose-mounts.md#local-edits).
  */
 import { createHash } from 'node:crypto'
-import { lchown, lstat, lutimes, mkdir, open, rename, rm } from 'node:fs/promises'
+import { lchown, lstat, lutimes, mkdir, open, rename, rm, writeFile } from 'node:fs/promises'
 import { syncPath } from '../base/durable-file.ts'
 import { preconditionError } from '../base/errors.ts'
 import {
   Directory,
   fromByteString,
   openFile,
+  toByteString,
   type FileLocation,
 } from '../host/files/rooted-files.ts'
 import type { EditState, FileEdit, Volume } from '../store/specs/local-volume.ts'
+import { replacedFilesPath } from '../volumes/volume-directories.ts'
 
 const SECOND_NS = 1_000_000_000n
 const TEMPORARY_NAME = '.skein-edit'
@@ -20,18 +22,18 @@ const TEMPORARY_NAME = '.skein-edit'
 /** @throws FAILED_PRECONDITION */
 export async function editFile(volume: Volume, edit: FileEdit): Promise<EditState> {
   await using root = await Directory.openRoot(volume.mountpoint)
-  return await visit(root, edit.Path.split('/'), edit, Date.parse(volume.createdAt))
+  return await visit(root, edit.Path.split('/'), edit, volume)
 }
 
 async function visit(
   directory: Directory,
   names: readonly string[],
   edit: FileEdit,
-  createdMs: number,
+  volume: Volume,
 ): Promise<EditState> {
   const [name = '', ...rest] = names
   await using inner = rest.length === 0 ? undefined : await directory.open(name)
-  if (inner !== undefined) return await visit(inner, rest, edit, createdMs)
+  if (inner !== undefined) return await visit(inner, rest, edit, volume)
   const location = await directory.entry(name)
   const { stats } = location
   const isReplaceable = stats === undefined || (stats.isFile() && rest.length === 0)
@@ -40,10 +42,12 @@ async function visit(
   if (edit.Content !== undefined && (state === 'edited' || edit.Overwrite === true)) {
     const path = fromByteString(location.path)
     if (!isReplaceable) throw preconditionError(`${path} has another file type in the volume`)
+    await keepCopy(volume, location)
     await store(directory, names, edit)
     return 'sent'
   }
-  return state === 'outdated' && edit.ModifiedSeconds * 1000 > createdMs ? 'disputed' : state
+  const isRecent = edit.ModifiedSeconds * 1000 > Date.parse(volume.createdAt)
+  return state === 'outdated' && isRecent ? 'disputed' : state
 }
 
 async function compare(
@@ -76,6 +80,16 @@ async function isAsSent(path: Buffer): Promise<boolean> {
   return mtimeNs % SECOND_NS === 0n && ctimeNs % SECOND_NS !== 0n
 }
 
+/** A service can set a file's time, as tar does, so even one that looks untouched may be data. */
+async function keepCopy(volume: Volume, location: FileLocation): Promise<void> {
+  await using file = await openFile(location)
+  if (file === undefined) return
+  const parent = `${toByteString(replacedFilesPath(volume))}/${location.path}`
+  await mkdir(Buffer.from(parent, 'latin1'), { recursive: true, mode: 0o700 })
+  const path = Buffer.from(`${parent}/${(await file.stat()).ctime.toISOString()}`, 'latin1')
+  await writeFile(path, file.createReadStream({ autoClose: false }), { flush: true })
+}
+
 /** A file keeps its owner and permissions. A new one gets the owner of its directory. */
 async function store(
   directory: Directory,
@@ -88,6 +102,9 @@ async function store(
   const [parent, wasAsSent] = [await lstat(self), await isAsSent(self)]
   const { stats: old } = await directory.entry(name)
   const { uid, gid } = old ?? parent
+  // Even after a failure, the directory must not look as if the service had changed it.
+  await using undo = new AsyncDisposableStack()
+  if (wasAsSent) undo.defer(() => lutimes(self, parent.atime, parent.mtime))
   if (rest.length > 0) {
     await mkdir(path, parent.mode & 0o777)
     await lchown(path, uid, gid)
@@ -98,6 +115,7 @@ async function store(
   } else {
     const temporary = directory.at(TEMPORARY_NAME)
     await rm(temporary, { force: true })
+    undo.defer(() => rm(temporary, { force: true }))
     await using file = await open(temporary, 'wx', 0o600)
     await file.writeFile(content, 'base64')
     await file.chown(uid, gid)
@@ -106,6 +124,5 @@ async function store(
     await file.sync()
     await rename(temporary, path)
   }
-  if (wasAsSent) await lutimes(self, parent.atime, parent.mtime)
   await syncPath(self.toString())
 }

@@ -6,6 +6,7 @@
  *   volumes/.records/NAME    labels, encrypted options, creation time; missing if created by 0.1.0
  *   volumes/.users/TASK      the volumes that a task uses
  *   volumes/.removed/…       files that are being deleted
+ *   volumes/.replaced/NAME   the files that `deploy --send` has replaced
  *   volumes/.restored/…      files that are being restored
  *   volumes/.copies/…        see `copy-state.ts`
  * ```
@@ -37,6 +38,10 @@ type VolumeRecord = Pick<Volume, 'createdAt' | 'labels'> & { readonly sealedOpti
 /** Stands in for options that are lost. The volume cannot be mounted, but can be removed. */
 function unreadableOptions(cause: string): NonNullable<Volume['options']> {
   return { type: 'none', device: `unreadable: ${cause}; remove and recreate the volume` }
+}
+
+export function replacedFilesPath({ name, mountpoint }: Volume): string {
+  return join(dirname(mountpoint), '.replaced', name)
 }
 
 /** Encrypts options on disk, because they may contain passwords. */
@@ -147,8 +152,9 @@ export class VolumeDirectories {
    * Deletes a volume atomically, even across a power cut.
    * @throws FAILED_PRECONDITION if something is mounted inside it
    */
-  delete(volume: Volume): Promise<void> {
-    return this.discardFiles(volume, () => this.removeRecord(volume.name))
+  async delete(volume: Volume): Promise<void> {
+    await this.discardFiles(volume, () => this.removeRecord(volume.name))
+    await discardTree(this.#components, replacedFilesPath(volume))
   }
 
   /** Removes the record of a volume whose directory has been renamed. */

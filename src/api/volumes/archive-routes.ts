@@ -27,7 +27,7 @@ export function volumeFileRoutes({
     }),
     skeinRoute('POST /skein/volumes/{name}/edits', 'change', async (request) => {
       const { Files: edits } = decode(editsBody, await jsonBody(request))
-      return json({ States: await volumeFiles.edit(parameter(request, 'name'), edits) })
+      return json(await volumeFiles.edit(parameter(request, 'name'), edits))
     }),
   ].flatMap(onAnyNode)
 }

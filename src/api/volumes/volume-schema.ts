@@ -24,6 +24,7 @@ export const editsBody = z.object({
     z.object({
       Path: z
         .string()
+        .max(4096)
         .refine(
           (path) => path.split('/').every((name) => FILE_NAME.test(name)),
           'must be a path inside the volume',

@@ -9,7 +9,7 @@ import { nameList, shellWord } from '../../base/wording.ts'
 import { ApiError } from '../../client/connection.ts'
 import type { FileAccess } from '../../compose/file-access.ts'
 import { isVersionControl, type LocalFile } from '../../compose/local-mounts.ts'
-import type { EditState, FileEdit } from '../../store/specs/local-volume.ts'
+import type { EditResult, FileEdit } from '../../store/specs/local-volume.ts'
 import type { DeployContext } from '../deploy-context.ts'
 import { RecordingClient } from '../recording-client.ts'
 import { NOTHING_DEPLOYED } from '../validation.ts'
@@ -89,6 +89,7 @@ export class LocalEdits {
   async send({ isDryRun }: { readonly isDryRun: boolean }): Promise<void> {
     if (this.#paths.length > 0 && this.#chosen.length === 0)
       this.#context.print('No edits to send.')
+    const notes = new Set<string>()
     for (const { folder, location, file } of this.#chosen) {
       const subject = `${printableLine(this.#shown(file.path))} to node ${location.Node}`
       if (isDryRun) {
@@ -102,14 +103,17 @@ export class LocalEdits {
           Content: bytes.toString('base64'),
           Overwrite: this.#isNamed(folder, file),
         }
-        const [state] = await this.#ask(location, [{ ...requestFor(file, bytes), ...content }])
+        const result = await this.#ask(location, [{ ...requestFor(file, bytes), ...content }])
+        const [state] = result.States
         if (state !== 'sent' && state !== 'unchanged') throw new Error('the service has changed it')
+        notes.add(`Node ${location.Node} keeps the replaced files in ${result.ReplacedDirectory}`)
       } catch (error) {
         throw new CommandError(
           `cannot send ${subject}: ${errorText(error)}\nNo service was restarted. Deploy again.`,
         )
       }
     }
+    for (const note of notes) this.#context.print(printableLine(note))
   }
 
   async #compare(folder: DataFolder, isRequested: boolean): Promise<Edit[]> {
@@ -128,7 +132,7 @@ export class LocalEdits {
         return { file, request: requestFor(file, bytes), isText: bytes?.includes(0) === false }
       })
       for (const location of folder.locations) {
-        const states = await this.#ask(
+        const { States: states } = await this.#ask(
           location,
           batch.map(({ request }) => request),
         )
@@ -170,12 +174,12 @@ export class LocalEdits {
     )
   }
 
-  async #ask(location: ListedVolumeJson, Files: FileEdit[]): Promise<readonly EditState[]> {
+  async #ask(location: ListedVolumeJson, Files: FileEdit[]): Promise<EditResult> {
     const { client } = this.#context
     const daemon = client instanceof RecordingClient ? client.daemon : client
     const parameters = { node: location.NodeID, name: location.Name }
     const options = { parameters, body: { Files } }
-    return (await daemon.request('POST /skein/nodes/{node}/volumes/{name}/edits', options)).States
+    return await daemon.request('POST /skein/nodes/{node}/volumes/{name}/edits', options)
   }
 
   #overlaps({ content }: DataFolder, path: string): boolean {

@@ -106,7 +106,7 @@ export interface VolumeFiles {
     options?: { readonly mustBeNew: boolean },
   ): Promise<readonly string[]>
   /** Compares or replaces single files. @throws NOT_FOUND, FAILED_PRECONDITION */
-  edit(name: string, edits: readonly FileEdit[]): Promise<EditState[]>
+  edit(name: string, edits: readonly FileEdit[]): Promise<EditResult>
 }
 
 /** A client's version of a file in a volume. */
@@ -130,6 +130,12 @@ export interface FileEdit {
  * - `disputed`: both may have changed it.
  */
 export type EditState = 'unchanged' | 'edited' | 'outdated' | 'disputed' | 'sent'
+
+export interface EditResult {
+  readonly States: readonly EditState[]
+  /** Where the node keeps the files that it has replaced, as `PATH/TIME`. */
+  readonly ReplacedDirectory: string
+}
 
 /** Each option, with the other options that it requires. */
 const OPTION_DEPENDENCIES: Readonly<Record<string, readonly string[]>> = {
