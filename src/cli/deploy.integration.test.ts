@@ -15,10 +15,9 @@ import { silentLogger } from '../base/log.ts'
 import { DEPLOYMENT_TABLES } from '../store/tables/deployments.ts'
 import { TABLES, tableNames } from '../store/tables.ts'
 
-async function setUp(t: ExecutionContext, project: object) {
-  const fixture = await manager({
-    stacks: new LazyStacks({ clock: systemClock, log: silentLogger }),
-  })
+async function setUp(t: ExecutionContext, project: object, format?: number) {
+  const stacks = new LazyStacks({ clock: systemClock, log: silentLogger })
+  const fixture = await manager({ stacks }, format)
   t.teardown(() => fixture.close())
   const { dataDirectory: directory } = fixture.components
   const { store } = fixture.swarm
@@ -267,4 +266,15 @@ test('logs are found by container name, which a job gets without running again',
   t.regex(await run('deploy -d'), /Job s_job is unchanged/)
   t.deepEqual(at(store.list('services'), 0).jobStatus, jobStatus)
   t.regex(await run('logs my.job', 1), /fixture has no logs\.read/, 'it reaches the log reader')
+})
+
+test('an existing job gets no container name while a manager may have 0.4.0', async (t) => {
+  const job = { ...WEB, network_mode: 'host', deploy: { mode: 'replicated-job' } }
+  const { store, write, run } = await setUp(t, { services: { job } }, 4)
+  await run('deploy -d')
+  const before = store.list('services')
+  const services = { job: { ...job, container_name: 'my.job' } }
+  write('compose.yaml', JSON.stringify({ name: 's', services }))
+  await run('deploy -d')
+  t.deepEqual(store.list('services'), before)
 })

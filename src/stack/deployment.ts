@@ -12,7 +12,8 @@ import { nextForceUpdate } from '../client/service-changes.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import type { LoadedStack } from '../compose/load.ts'
 import { isJob } from '../control/model/service-mode.ts'
-import { PROJECT_LABEL, type Labels, type ServiceSpec } from '../store/specs/spec.ts'
+import { CONTAINER_NAME_LABEL, PROJECT_LABEL } from '../store/specs/spec.ts'
+import type { ServiceSpec, TaskSpec } from '../store/specs/spec.ts'
 import { addedLabels } from './added-labels.ts'
 import type { DeployContext, ImageBuilds } from './deploy-context.ts'
 import { StackDescription, type Delivery, type StackOptions } from './desired-stack.ts'
@@ -132,13 +133,15 @@ export class Deployment {
       fetchHistory(this.#context.client, name),
     ])
     const { OwnedLabels: ownedLabels } = history
-    const addedTo = (spec: ServiceSpec): Labels => {
-      const current = services.find(({ Spec }) => Spec.Name === spec.Name)
-      return addedLabels(spec, current?.Spec, ownedLabels[spec.Name])
+    const deployed = new Map(services.map(({ Spec }) => [Spec.Name, Spec]))
+    const deliveryOf = (file: ServiceSpec): Delivery => {
+      const current = deployed.get(file.Name)
+      const spec = history.Recorded ? file : withoutNewJobName(file, current)
+      return this.#deliveryOf(this.#withRestart(spec, current?.TaskTemplate), uploads)
     }
     const { desired, problems, unreadable } = new StackDescription(loaded, this.#options, {
-      deliveryOf: (spec) => this.#deliveryOf(this.#withRestart(spec, services), uploads),
-      addedLabels: addedTo,
+      deliveryOf,
+      addedLabels: (spec) => addedLabels(spec, deployed.get(spec.Name), ownedLabels[spec.Name]),
     })
     const { errorAt } = loaded
     const plan = await StackPlan.create(this.#api, {
@@ -206,12 +209,8 @@ export class Deployment {
   }
 
   /** A service has to restart to read the edits to its volumes. */
-  #withRestart(
-    spec: ServiceSpec,
-    services: readonly { readonly Spec: ServiceSpec }[],
-  ): ServiceSpec {
+  #withRestart(spec: ServiceSpec, current: TaskSpec | undefined): ServiceSpec {
     const { Mounts: mounts = [] } = spec.TaskTemplate.ContainerSpec
-    const current = services.find(({ Spec }) => Spec.Name === spec.Name)?.Spec.TaskTemplate
     if (!current || isJob(spec) || !mounts.some(({ Source }) => this.#edits?.changes(Source)))
       return spec
     const ForceUpdate = nextForceUpdate(current.ForceUpdate ?? 0)
@@ -254,4 +253,11 @@ export class Deployment {
 /** Summarises the existing objects that a plan changes, and the ones that it creates. */
 function targetsOf({ steps }: StackPlan): string {
   return steps.map((step) => ('current' in step ? step.current?.ID : step.spec.Name)).join()
+}
+
+/** A manager with 0.4.0 would run a finished job again if it got the label for its name. */
+function withoutNewJobName(spec: ServiceSpec, current: ServiceSpec | undefined): ServiceSpec {
+  if (!current || !isJob(spec) || current.Labels?.[CONTAINER_NAME_LABEL] !== undefined) return spec
+  const { [CONTAINER_NAME_LABEL]: _name, ...Labels } = spec.Labels ?? {}
+  return { ...spec, Labels }
 }

@@ -11,7 +11,7 @@ export const TIMEOUT_DEFAULT_MS = 300_000
 /** How much longer to wait for a slow start. The shorter attempts add up to about one more. */
 const SLOW_START_WAIT_MS = 2 * START_TIME_MAX_MS
 
-/** After this long, the user is told about a slow start, and the next deployment may take over. */
+/** After this long, a slow start is reported, and the next deployment may take over. */
 const SLOW_START_NOTICE_MS = 30_000
 
 export const SLOW_START_HINTS = [
