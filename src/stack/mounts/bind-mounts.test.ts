@@ -320,6 +320,14 @@ testRequiring('root')('a data folder arrives with its owners, bits, links and na
   t.regex(list('volume'), /own 0:0 .*tool 1000:1000 4755/s)
 })
 
+testRequiring('root')('one image does not take the files that another may own', async (t) => {
+  const project = new Project(t, { 'data/a': 'x' })
+  execFileSync('chown', ['-R', '1000:1000', project.directory])
+  const volumes = ['./data:/d']
+  const { specs } = await project.deploy({ app: volumes, proxy: { image: 'other', volumes } })
+  t.notRegex(JSON.stringify(specs), /skein\.files\.owner/)
+})
+
 test('paths to the same folder share a volume, unless each already has one', async (t) => {
   const [fresh, old] = [new Project(t, { 'data/db/a': 'x' }), new Project(t)]
   fs.symlinkSync('data', join(fresh.directory, 'alias'))

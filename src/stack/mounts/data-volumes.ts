@@ -13,6 +13,9 @@ import type { StackDraft } from './stack-draft.ts'
 /** A user namespace normally has no higher IDs. */
 const MAPPED_ID_MAX = 65_535
 
+/** Images often use the first IDs of Linux users, but not those of a Mac's. */
+const LINUX_USER_ID_MIN = 1000
+
 interface DataVolume {
   readonly root: Source
   readonly content: Content
@@ -83,10 +86,15 @@ function planOwner(
   const { gid = 0 } = filesOf(content).find(() => true)?.inode ?? {}
   if (uid === 0) return {}
   if (draft.swarm.hasOldNodes || Math.max(uid, gid) > MAPPED_ID_MAX) return { rootAlias: uid }
-  const runsAsOwner = users.some(({ service, mount }) => {
-    return !mount.read_only && draft.service(service).user?.split(':')[0] === String(uid)
-  })
-  return runsAsOwner ? {} : { owner: String(uid) }
+  const writers = users.flatMap(({ service, mount }) =>
+    mount.read_only ? [] : [draft.service(service)],
+  )
+  const runsAsOwner = writers.some(({ user }) => user?.split(':')[0] === String(uid))
+  // One image may have the owner's ID, and must not lose the files to another.
+  const kinds = new Set(
+    writers.map((each) => JSON.stringify([each.build ?? each.image, each.user])),
+  )
+  return runsAsOwner || (kinds.size > 1 && uid >= LINUX_USER_ID_MIN) ? {} : { owner: String(uid) }
 }
 
 /** `stack deploy` mounts a relative source from the node, where the service's data still is. */
