@@ -48,7 +48,9 @@ export interface Source {
  * expand to billions.
  */
 const VALUES_MAX = 200_000
-const TOO_MANY_VALUES = `the file has more than ${VALUES_MAX} values after expanding aliases`
+const TOO_MANY_VALUES =
+  `the file has more than ${VALUES_MAX} values after expanding aliases; ` +
+  'move shared variables into an env_file, or split the stack'
 
 /** Unicode spaces that look like an ordinary space. */
 export const NO_BREAK_SPACE = /[\u00A0\u2007\u202F\u3000]/

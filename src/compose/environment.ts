@@ -4,7 +4,7 @@
  */
 import { isAbsolute, relative } from 'node:path'
 import { ownValue } from '../base/reserved-key.ts'
-import { PathError } from './errors.ts'
+import { PathError, readAt } from './errors.ts'
 import type { FileAccess } from './file-access.ts'
 import type { Variables } from './interpolate.ts'
 import type { Dialect, Service, StackFile } from './schema.ts'
@@ -91,7 +91,9 @@ function readFiles(
       throw new PathError(['services', name, key], `file not found: ${file}`)
     }
     const syntax = format ?? scope.dialect
-    const text = scope.access.readText(file, { keepsCrLf: syntax === 'compose' })
+    const text = readAt(['services', name, key], () =>
+      scope.access.readText(file, { keepsCrLf: syntax === 'compose' }),
+    )
     const earlier = Object.fromEntries(found)
     const outer = isLabels ? earlier : { ...definedValues(declared), ...variables }
     const entries =

@@ -23,6 +23,8 @@ export function readBytes(path: string, maxBytes = FILE_BYTES_MAX): Buffer {
   try {
     return readAtMostSync(path === '-' ? path : encodeFileName(path), maxBytes)
   } catch (error) {
+    if (isSwarmError(error) && maxBytes === FILE_BYTES_MAX)
+      error.message += '; keep large data in an image or a volume'
     if (isSwarmError(error)) throw error
     throw fileError(path, describeFileError(error as NodeJS.ErrnoException))
   }

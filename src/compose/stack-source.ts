@@ -131,7 +131,9 @@ export function errorAtPath(sources: readonly Source[], path: Path, message: str
   for (let length = path.length; length >= 0; length--) {
     const source = sources.findLast(({ tree }) => hasPath(tree, path.slice(0, length)))
     if (source === undefined) continue
-    const location = { file: source.file, line: lineOf(source.tree, path) }
+    // A service without `environment` has its variables from files.
+    const written = length === 2 && path[2] === 'environment' ? path.with(2, 'env_file') : path
+    const location = { file: source.file, line: lineOf(source.tree, written) }
     return sourceError(location, path.length === 0 ? message : `${formatPath(path)}: ${message}`)
   }
   throw new Error('no source file for the error', { cause: message })

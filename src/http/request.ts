@@ -21,7 +21,7 @@ const JSON_BODY_BYTES_MAX = 4 * 1024 * 1024
  * This limits CPU time, whereas the size limit only protects memory. Large stacks have a few
  * hundred values per service.
  */
-const JSON_VALUES_MAX = 20_000
+export const JSON_VALUES_MAX = 20_000
 
 export interface ApiRequest {
   /** Set for a step of a dry run, which changes only a copy of the store. */
@@ -121,7 +121,7 @@ function parseBody(text: string): unknown {
 }
 
 /** Counts the values in `root`, and stops once the count exceeds `limit`. */
-function countValues(root: unknown, limit: number): number {
+export function countValues(root: unknown, limit: number): number {
   const stack: unknown[] = [root]
   let count = 0
   while (stack.length > 0 && count <= limit) {

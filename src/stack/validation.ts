@@ -9,7 +9,7 @@ import type { StackPlan } from './plan.ts'
 import type { Step } from './steps.ts'
 import { RecordingClient } from './recording-client.ts'
 import type { SwarmApi } from '../client/swarm-api.ts'
-import { STEPS_MAX } from '../api/dry-run/step-limit.ts'
+import { assertStackSize, crowdedNetworks, exceededLimit, locateRejection } from './limits.ts'
 
 const NO_VALIDATION =
   'This daemon is too old to validate the whole stack in advance. If it rejects a change, the ' +
@@ -61,7 +61,11 @@ export async function validatePlan(
     ({ step, status }) =>
       !(status === 403 && step.type === 'service' && requestOf(step).awaitsBuild),
   )
-  const errors = [...plan.problems, ...rejections.map((item) => rejectionError(plan, item))]
+  const errors = [
+    ...plan.problems,
+    ...(plan.desired.Compose ? crowdedNetworks(plan) : []),
+    ...rejections.map((item) => rejectionError(plan, item)),
+  ]
   if (errors.length === 0) return
   const lines = new Set(errors.map(({ message }) => message))
   if (rejections.some(({ lacksImage }) => lacksImage)) lines.add(MISSING_IMAGES_ADVICE)
@@ -73,12 +77,15 @@ export function rejectionError({ errorAt, leftovers }: StackPlan, rejection: Rej
   if (rejection.lacksImage === true) {
     return errorAt([...rejection.step.path, 'image'], withoutOfflineAdvice(rejection.message))
   }
+  const { step, status } = rejection
+  const [part, excess] = (status === 400 && exceededLimit(step)) || []
+  if (part && excess) return errorAt([...step.path, ...part], excess)
   const holder = leftovers.find(({ ID }) => rejection.message.includes(`(${ID})`))
   const advice = holder
     ? `; ${holder.Spec.Name} is no longer in the file, so add --prune to remove it`
     : adviceFor(rejection)
-  const message = `rejected by the daemon: ${rejection.message}${advice}`
-  return errorAt(rejection.step.path, message)
+  const [key, message] = locateRejection(rejection.message)
+  return errorAt([...step.path, ...key], `rejected by the daemon: ${message}${advice}`)
 }
 
 function adviceFor({ step, status }: Rejection): string {
@@ -121,10 +128,7 @@ async function askDaemon(
   plan: StackPlan,
   requestOf: ServiceRequest,
 ): Promise<Rejection[]> {
-  if (plan.steps.length > STEPS_MAX) {
-    const problem = `it has ${plan.steps.length} objects, but the limit is ${STEPS_MAX}`
-    throw invalidArgument(`stack: ${problem}; split it into several stacks`)
-  }
+  assertStackSize(plan)
   const isReal = !(client instanceof RecordingClient)
   const Steps = plan.steps.map((step) => ({
     ...stepJson(step, plan, requestOf),

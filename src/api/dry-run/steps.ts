@@ -22,10 +22,7 @@ import { decodeServiceSpec } from '../services/service-schema.ts'
 import type { ScratchSwarm } from './scratch-swarm.ts'
 import { featureRoutes } from '../routes.ts'
 import type { ApiComponents } from '../components.ts'
-import { STEPS_MAX } from './step-limit.ts'
-
-/** The size limit of one request, which holds all secrets and configs of a stack. */
-const BODY_BYTES_MAX = 64 * 1024 * 1024
+import { STEPS_BYTES_MAX, STEPS_MAX } from './step-limit.ts'
 
 const ROUTE_GROUPS = [serviceRoutes, nodeRoutes, networkRoutes, secretAndConfigRoutes]
 
@@ -82,7 +79,7 @@ export interface DryRunProblem {
 
 /** @throws INVALID_ARGUMENT */
 export async function readSteps(request: ApiRequest): Promise<readonly Step[]> {
-  const bytes = await readBody(request.body, BODY_BYTES_MAX)
+  const bytes = await readBody(request.body, STEPS_BYTES_MAX)
   try {
     return bodySchema.parse(parseJson(bytes.toString('utf8'))).Steps
   } catch (cause) {

@@ -1,8 +1,7 @@
 /** Converts the networks, secrets and configs of a stack to API specs. */
-import { isSwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Labels, NetworkSpec, SecretSpec } from '../../store/specs/spec.ts'
-import { PathError } from '../errors.ts'
+import { PathError, readAt } from '../errors.ts'
 import type { FileAccess } from '../file-access.ts'
 import type { Variables } from '../interpolate.ts'
 import type { SecretOrConfig, Network, Stack } from '../schema.ts'
@@ -121,11 +120,8 @@ function readContent(
   if (sources.length !== 1) {
     throw new PathError(path, 'must have exactly one of file, content, environment or external')
   }
-  try {
-    if (file !== undefined) return access.readBytes(file).toString('base64')
-  } catch (error) {
-    throw isSwarmError(error) ? new PathError([...path, 'file'], error.message) : error
-  }
+  if (file !== undefined)
+    return readAt([...path, 'file'], () => access.readBytes(file)).toString('base64')
   const text = content ?? variables[environment ?? '']
   if (text !== undefined) return Buffer.from(text).toString('base64')
   throw new PathError([...path, 'environment'], `the variable ${environment ?? ''} is not set`)

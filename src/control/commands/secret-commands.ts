@@ -33,13 +33,13 @@ interface NewFile {
 }
 
 /** The user-facing noun and the exclusive size limit for each table. */
-const KINDS = {
+export const FILE_KINDS = {
   secrets: { noun: 'secret', maxBytes: 500 * 1024 },
   configs: { noun: 'config', maxBytes: 1_000 * 1024 },
 } as const
 
 export function nounOf(table: FileTable): 'secret' | 'config' {
-  return KINDS[table].noun
+  return FILE_KINDS[table].noun
 }
 
 /**
@@ -58,7 +58,7 @@ export function createFile(store: StoreView, table: FileTable, request: NewFile)
 
 /** Like {@link createFile}, but does not check whether the name is free. */
 export function newFile(table: FileTable, { id, spec, content, rotation }: NewFile): Action {
-  const { noun, maxBytes } = KINDS[table]
+  const { noun, maxBytes } = FILE_KINDS[table]
   assertValidName(spec.Name)
   assertValidTemplating(noun, spec)
   if (content.length === 0 || content.length >= maxBytes) {

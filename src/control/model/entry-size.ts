@@ -13,7 +13,7 @@ import { secretsWithoutKeys, type Task } from '../../store/tables/tasks.ts'
 import { TRANSACTION_BYTES_MAX, type Action } from '../../store/transactions/transaction.ts'
 
 /** Maximum encoded size of a service, node, network or swarm spec: 500 KB. */
-const SPEC_BYTES_MAX = 500_000
+export const SPEC_BYTES_MAX = 500_000
 
 /**
  * How much an oversized spec that an older daemon accepted may grow in one update. This allows for
@@ -126,6 +126,6 @@ export function assertSpecSize(subject: string, spec: object, stored?: object): 
  * Formats a size in KB. It is rounded up, so that a size over the limit is never displayed as equal
  * to the limit.
  */
-function formatKb(bytes: number): string {
+export function formatKb(bytes: number): string {
   return `${Math.ceil(bytes / 1_000)} KB`
 }

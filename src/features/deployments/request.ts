@@ -36,9 +36,12 @@ export async function packRequest(
   const bytes = await promisify(deflateRaw)(text)
   const length = Math.ceil(bytes.length / PART_BYTES_MAX)
   if (length > PARTS_MAX) {
+    const [largest] = Files.toSorted(
+      (a, b) => (b.Spec?.Data.length ?? 0) - (a.Spec?.Data.length ?? 0),
+    )
     throw invalidArgument(
-      `stack: its new content takes more than ${PARTS_MAX} MiB after compression; put large ` +
-        'files in an image, or split it into several stacks',
+      `${largest?.Location ?? ''}the stack's new content takes more than ${PARTS_MAX} MiB after ` +
+        'compression; put large files in an image, or split it into several stacks',
     )
   }
   return Array.from({ length }, (_, index) => ({
