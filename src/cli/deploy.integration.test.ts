@@ -278,3 +278,38 @@ test('an existing job gets no container name while a manager may have 0.4.0', as
   await run('deploy -d')
   t.deepEqual(store.list('services'), before)
 })
+
+test('services that share a notice or an error are named in one line', async (t) => {
+  const project = (settings: object): object => {
+    const names = ['a', 'eu.db', 'web', 'web-2']
+    return { services: Object.fromEntries(names.map((name) => [name, { ...WEB, ...settings }])) }
+  }
+  const { run, write } = await setUp(t, project({ hostname: '{{.Node.ID}}', privileged: true }))
+  const output = await run('deploy -d')
+  for (const cause of [/is plain text.*/g, /will be privileged.*/g]) {
+    t.is(output.match(cause)?.length, 1)
+    t.regex(String(output.match(cause)), /\. The same applies to eu\.db, web and web-2\.$/)
+  }
+  write('compose.yaml', JSON.stringify(project({ entrypoint: '' })))
+  t.regex(await run('deploy -d', 1), /nothing to run.* The same applies to .*web.*\.\n/)
+})
+
+test('a limit is reported at the key that exceeds it', async (t) => {
+  const { run, write } = await setUp(t, {})
+  write('big', `BIG=${'x'.repeat(5e6)}`)
+  for (const [line, message] of [
+    ['env_file: big', /:4: services\.a\.environment\.BIG: it has 5001 KB, .* 500 KB; put/],
+    [
+      'ports: [10000-20000:10000-20000]',
+      /:4: services\.a\.ports: it has 10001 entries, .*; publish/,
+    ],
+    ['configs: [c]', /:5: configs\.c: it has 4883 KiB, but a config must be below 1000 KiB; mount/],
+    ['healthcheck: {retries: 20000}', /:4: services\.a\.healthcheck: .*: retries cannot be more/],
+  ] as const) {
+    write(
+      'compose.yaml',
+      `services:\n  a:\n    image: web:1\n    ${line}\nconfigs: {c: {file: big}}`,
+    )
+    t.regex(await run('deploy -d', 1), message)
+  }
+})

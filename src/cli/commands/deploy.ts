@@ -14,6 +14,8 @@ import {
 } from '../stack/deploy-stack.ts'
 import { DEPLOY_DETACH_FLAG } from '../progress-timeout.ts'
 import { SIGNING_FLAGS } from '../signing/flags.ts'
+import { groupErrors } from '../../base/repeated-notices.ts'
+import { isSwarmError } from '../../base/errors.ts'
 
 const FLAGS: readonly Flag[] = [
   {
@@ -61,27 +63,35 @@ export const deploy: Command = withDryRun({
   maximum: 1,
   flags: [...DEPLOY_FLAGS, DEPLOY_DETACH_FLAG, ...FLAGS],
   async run(context, args) {
-    const { name, files, loaded } = loadProject({
-      access: localFiles,
-      environment: context.environment,
-      name: args.positionals[0],
-      files: [...composeFiles(args), ...args.list('file')],
-      envFiles: args.list('env-file'),
-      profiles: args.list('profile'),
-    })
-    const parsed = parseDeployOptions(context, args, name)
-    const edits = { paths: args.list('send'), command: repeatedCommand(context, args) }
-    const options = { ...parsed, edits, needsImages: parsed.resolveImage !== 'never' }
-    context.console.write(`Deploying ${name} from ${files.join(', ')}\n`)
-    for (const notice of loaded.notices) context.console.writeError(`${notice}\n`)
-    const withBuild = args.has('build') ? args : args.withFlag('build')
-    // All phases share one signal, so that a Ctrl-C between two of them is not lost.
-    let signal: AbortSignal | undefined
-    const interruption = (): AbortSignal => (signal ??= context.interruption())
-    const exitCode = await deployStack({ ...context, interruption }, withBuild, loaded, options)
-    return signal?.aborted === true ? 1 : exitCode
+    try {
+      return await deployProject(context, args)
+    } catch (error) {
+      if (isSwarmError(error, 'INVALID_ARGUMENT')) error.message = groupErrors(error.message)
+      throw error
+    }
   },
 })
+
+async function deployProject(context: CommandContext, args: Arguments): Promise<number> {
+  const { name, files, loaded } = loadProject({
+    access: localFiles,
+    environment: context.environment,
+    name: args.positionals[0],
+    files: [...composeFiles(args), ...args.list('file')],
+    envFiles: args.list('env-file'),
+    profiles: args.list('profile'),
+  })
+  const parsed = parseDeployOptions(context, args, name)
+  const edits = { paths: args.list('send'), command: repeatedCommand(context, args) }
+  const options = { ...parsed, edits, needsImages: parsed.resolveImage !== 'never' }
+  context.console.write(`Deploying ${name} from ${files.join(', ')}\n`)
+  const withBuild = args.has('build') ? args : args.withFlag('build')
+  // All phases share one signal, so that a Ctrl-C between two of them is not lost.
+  let signal: AbortSignal | undefined
+  const interruption = (): AbortSignal => (signal ??= context.interruption())
+  const exitCode = await deployStack({ ...context, interruption }, withBuild, loaded, options)
+  return signal?.aborted === true ? 1 : exitCode
+}
 
 /** Returns the command with the flags that decide what is deployed, and how. */
 function repeatedCommand({ hostChoice = {} }: CommandContext, args: Arguments): string {

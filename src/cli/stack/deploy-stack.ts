@@ -13,10 +13,14 @@ import { checkStackName } from '../../stack/objects.ts'
 import { followDeployment } from './progress.ts'
 import { checkUnbuiltImages, withoutAbsentBuilds } from './unbuilt-images.ts'
 import { featureHooks } from '../commands.ts'
+import type { ServiceNames } from '../../base/repeated-notices.ts'
 import { at } from '../../base/assert.ts'
 import { printChanges } from './preview.ts'
 import { takePrecautions } from './precautions.ts'
 import type { StackPlan } from '../../stack/plan.ts'
+import { GroupedWarnings } from './grouped-warnings.ts'
+import { objectName } from '../../compose/stack-names.ts'
+import { assertObjectCount } from '../../stack/limits.ts'
 
 export const FILE_FLAG: Flag = {
   name: 'compose-file',
@@ -57,8 +61,14 @@ export async function deployStack(
   loaded: LoadedStack,
   options: DeployOptions,
 ): Promise<number> {
-  const reporting = withReporting(context)
   const isCompose = loaded.stack.dialect === 'compose'
+  const write = (text: string): void => context.console.writeError(`${text}\n`)
+  using warnings = isCompose
+    ? new GroupedWarnings(write, serviceNames(loaded, options.name))
+    : undefined
+  const reporting = withReporting(context, warnings)
+  if (isCompose) for (const notice of loaded.notices) reporting.warn(notice)
+  assertObjectCount(loaded)
   const named = { ...loaded, stack: withBuiltImageNames(loaded.stack, options.name) }
   if (isCompose && args.flag('build'))
     named.stack = await withoutAbsentBuilds(reporting, loaded, named.stack, options)
@@ -73,6 +83,7 @@ export async function deployStack(
   const beforeChanges = async (plan: StackPlan): Promise<void> => {
     if (isCompose && !args.flag('quiet') && !options.isDryRun)
       await printChanges(reporting, named, { ...options, builds })
+    warnings?.flush()
     await takePrecautions(context, plan, options)
   }
   const submission = await new Deployment(reporting, named, {
@@ -89,16 +100,30 @@ export async function deployStack(
   })
 }
 
+function serviceNames({ stack, disabledServices }: LoadedStack, name: string): ServiceNames {
+  const entries = [...Object.keys(stack.services), ...disabledServices].flatMap((key) =>
+    [key, objectName({ stack, name }, 'services', key)].map((text) => [text, key] as const),
+  )
+  return new Map(entries)
+}
+
 /** A preview and the deployment find the same warnings, which are printed once. */
-export function withReporting(context: CommandContext): CommandContext & DeployContext {
+export function withReporting(
+  context: CommandContext,
+  warnings?: GroupedWarnings,
+): CommandContext & DeployContext {
   const printed = new Set<string>()
   // All phases share one signal, so that a Ctrl-C between two of them is not lost.
   let signal: AbortSignal | undefined
   return {
     ...context,
     interruption: () => (signal ??= context.interruption()),
-    print: (line) => context.console.write(`${line}\n`),
+    print(line) {
+      warnings?.flush()
+      context.console.write(`${line}\n`)
+    },
     warn(text) {
+      if (warnings !== undefined) return warnings.add(text)
       if (!printed.has(text)) context.console.writeError(`${text}\n`)
       printed.add(text)
     },

@@ -50,7 +50,10 @@ export async function withoutAbsentBuilds(
   const entries = Object.entries(services).map(([name, { build, ...service }]) => {
     return { name, service, isBuilt: build !== undefined, missing: missingSource(loaded, build) }
   })
-  const built = entries.filter(({ isBuilt, missing }) => isBuilt && missing === undefined)
+  const notices: Error[] = []
+  const available = new Set(
+    entries.flatMap((each) => (each.isBuilt && !each.missing ? each.service.image : [])),
+  )
   for (const { name, service, missing } of entries) {
     if (missing === undefined) continue
     const { image = '' } = service
@@ -58,7 +61,7 @@ export async function withoutAbsentBuilds(
     // A generated name must not be looked up in a registry.
     const area = loaded.stack.services[name]?.image ? 'distribution' : 'images'
     try {
-      if (!built.some((other) => other.service.image === image)) {
+      if (!available.has(image)) {
         const headers = registryAuth?.(image) ?? {}
         await context.client.call('GET', `/${area}/${encodeURIComponent(image)}/json`, { headers })
       }
@@ -68,8 +71,10 @@ export async function withoutAbsentBuilds(
         `${missing} does not exist, and the image is not available either: ${error.message}`,
       )
     }
-    context.warn(report(`${missing} does not exist, so the existing image is deployed`).message)
+    available.add(image)
+    notices.push(report(`${missing} does not exist, so the existing image is deployed`))
     services[name] = service
   }
+  for (const { message } of notices) context.warn(message)
   return { ...named, services }
 }
