@@ -243,7 +243,7 @@ configs:
     /^16: secrets\.gone: secret "gone" not found.*skein secret create gone/,
     /^11: networks\.two: .*172\.30\.1\.0\/24 overlaps with 172\.30\.0\.0\/16/,
     /^14: secrets\.key: .*content cannot be changed/,
-    /^20: configs\.big: .*less than 1024000 bytes/,
+    /^20: configs\.big: .*must be below 1000 KiB/,
     /^5: services\.mode: .*mode change is not allowed; .*skein service rm shop_mode$/,
     /^4: services\.taken: .*constraint/,
     /^4: services\.taken: .*volume driver "glusterfs" is not supported/,

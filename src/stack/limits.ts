@@ -63,7 +63,7 @@ export function assertStackSize({ steps, errorAt }: StackPlan): void {
   throw errorAt([...step.path, ...path], own ?? `${problem}; split it into several stacks`)
 }
 
-/** The services beyond a network's addresses would wait for ever. */
+/** The services beyond a network's addresses would wait forever. */
 export function crowdedNetworks({ steps, desired, errorAt }: StackPlan): Error[] {
   const services = steps.filter((step) => step.type === 'service')
   return desired.Networks.flatMap(({ Key, Name, Spec }) => {

@@ -1,5 +1,5 @@
 /** The number of requests that one dry run or validation can hold. */
 export const STEPS_MAX = 5000
 
-/** Their size in total. They hold all secrets and configs of a stack. */
+/** The total size of those requests, which hold all secrets and configs of a stack. */
 export const STEPS_BYTES_MAX = 64 * 1024 * 1024

@@ -247,15 +247,15 @@ test('a result that could not be stored at first does not change', async (t) => 
 
 test('a job that runs on does not lock its stack beyond the timeout', async (t) => {
   const { deploy, waitFor, states } = await setUp(t)
-  const project = (constraints: string[]) => ({
+  const project = (image: string) => ({
     services: {
       batch: { image: 'batch:1', deploy: { mode: 'replicated-job' } },
-      app: { image: 'app:1', deploy: { ...QUICK, placement: { constraints } } },
+      app: { image, deploy: QUICK },
     },
   })
-  const first = deploy(project(['node.labels.a==b']), 'deploy --timeout 2s')
-  await waitFor(() => first.output.includes('overall'))
-  await deploy(project([]), 'deploy -d').end()
+  const first = deploy(project('app:1'), 'deploy --timeout 2s')
+  await waitFor(() => first.output.includes('overall progress: 1'))
+  await deploy(project('app:2'), 'deploy -d').end()
   t.regex(await first.end(1), /Deployment 1 of s was superseded by a newer one/)
   t.is(states()[0], 'superseded')
 })

@@ -24,7 +24,7 @@ export function fittedName(kind: NamedKind, name: string): string {
   const { pattern, lengthMax } = NAME_RULES[kind]
   if (name.length <= lengthMax && pattern.test(name)) return name
   const plain = name.replaceAll(/[^\w-]/g, '-').replace(/^[_-]*/, '') || 'x'
-  // The start tells projects apart, and the end the objects of one project.
+  // The start identifies the project, and the end identifies the object.
   const short = plain.length > 54 ? `${plain.slice(0, 36)}-${plain.slice(-17)}` : plain
   return `${short}-${sha256Hex(name).slice(0, 8)}`
 }
