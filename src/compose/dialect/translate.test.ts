@@ -94,7 +94,7 @@ test('the reference lists every key in the section for its outcome', (t) => {
 test('all problems are reported together, except those of services whose profile is off', (t) => {
   const off = 'profiles: [debug], post_start: [{command: x}], env_file: missing, cpus: many'
   const services = {
-    a: 'network_mode: "service:nobody", shm_size: big',
+    a: 'network_mode: "service:missing", shm_size: big',
     b: 'networks: {default: {ipv4_address: 10.0.0.9}}, tmpfs: "/t:bad", use_api_socket: false',
     c: 'mem_limit: 1g, deploy: {resources: {limits: {memory: 2g}}}, links: [nobody]',
     d: 'security_opt: ["apparmor:mine", "seccomp=one.env", other], external_links: [x, "x:y"]',

@@ -176,8 +176,8 @@ test('network_mode names the final owner, also in another project', async (t) =>
   }
   t.deepEqual(swarm.specs.get('s_guest')?.TaskTemplate.Networks, [{ Target: 'host' }])
   t.regex(
-    await swarm.deploy('x', { a: { network_mode: 'container:nobody' } }),
-    /"nobody" does not name/,
+    await swarm.deploy('x', { a: { network_mode: 'container:missing' } }),
+    /"missing" does not name/,
   )
 })
 

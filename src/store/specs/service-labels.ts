@@ -46,7 +46,7 @@ export const AFFINITY_LABEL = 'skein.affinity'
 /** How the kernel picks a replica, one of {@link SCHEDULERS}. */
 export const SCHEDULER_LABEL = 'skein.scheduler'
 
-/** With the value `v2`, each connection to a published TCP port starts with a PROXY header. */
+/** The value `v2` starts each connection to a published TCP port with a PROXY header. */
 export const PROXY_PROTOCOL_LABEL = 'skein.proxy-protocol'
 
 /**
