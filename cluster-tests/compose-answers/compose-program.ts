@@ -1,4 +1,4 @@
-/** Asks Docker Compose what a project means. `config` needs no daemon. */
+/** Asks Docker Compose what a project means. `config` does not need a daemon. */
 import { execFileSync, spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, mkdtempDisposableSync, realpathSync, writeFileSync } from 'node:fs'
 import { homedir, tmpdir } from 'node:os'

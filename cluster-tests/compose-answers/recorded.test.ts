@@ -1,4 +1,4 @@
-/** Replays the answers that `run.ts --record` has saved, and so needs no Compose. */
+/** Replays the answers that `run.ts --record` has saved, so it does not need Compose. */
 import { readFileSync } from 'node:fs'
 import { gunzipSync } from 'node:zlib'
 import test from 'ava'

@@ -268,7 +268,7 @@ test('logs are found by container name, which a job gets without running again',
   t.regex(await run('logs my.job', 1), /fixture has no logs\.read/, 'it reaches the log reader')
 })
 
-test('an existing job gets no container name while a manager may have 0.4.0', async (t) => {
+test('an existing job does not get a container name while a manager may have 0.4.0', async (t) => {
   const job = { ...WEB, network_mode: 'host', deploy: { mode: 'replicated-job' } }
   const { store, write, run } = await setUp(t, { services: { job } }, 4)
   await run('deploy -d')

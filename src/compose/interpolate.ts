@@ -149,7 +149,7 @@ function findClosingBrace(text: string): number {
 
 /**
  * Compose counts every brace, except one that directly follows an opening brace. If they do not
- * balance, as in `${A:-{}}`, it takes the last closing brace of the line.
+ * balance, as in `${A:-{}}`, it uses the last closing brace of the line.
  */
 function findComposeBrace(text: string): number {
   let depth = 0

@@ -14,7 +14,7 @@
  * behaviour of moby's `daemon/health.go` (`handleProbeResult`, `monitor`).
  *
  * A task that is allowed a time for its start (`start-time.ts`) stays `starting` for at least that
- * long. It is checked at the start interval meanwhile, but only one failure per interval counts.
+ * long. Checks then run at the start interval, but only one failure per interval counts.
  */
 import { assert } from '../../base/assert.ts'
 import type { HealthCheck } from '../../runtime/health/health-check.ts'

@@ -1,6 +1,6 @@
 /**
  * Describes the time that a Compose service's task gets to become healthy (`agent/health/
- * start-time.ts`). `status` and waiting clients recognise a slow start by these texts.
+ * start-time.ts`). `status` and waiting clients recognise a slow start by these messages.
  */
 import { NS_PER_MS } from '../../base/numbers.ts'
 import { formatGoDuration } from '../../formats/quantity.ts'

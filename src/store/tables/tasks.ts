@@ -97,7 +97,7 @@ export interface TaskStatus {
 
 /** What a task and its predecessors have learnt about the time that it takes to become healthy. */
 interface StartTimes {
-  /** How long the last successful start took, or 0 if none is known. */
+  /** Duration of the last successful start, or 0 if none is known. */
   readonly neededMs: number
   /** The time that a start has run out of since then, or 0. */
   readonly exceededMs: number
