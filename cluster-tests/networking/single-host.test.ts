@@ -14,14 +14,14 @@ x-common: &common
   stop_signal: SIGKILL
   deploy: {update_config: {monitor: 1ms}, restart_policy: {delay: 100ms}}
 services:
-  early: {<<: *common, networks: [inner]}
+  early: {<<: *common, networks: {inner: {ipv4_address: 172.29.5.${4 - version}}}}
   gate:
     <<: *common
     entrypoint: [sleep, "999"]
-    environment: {VERSION: "${version}"}
-    networks: {inner: {ipv4_address: 172.29.5.2}}
+    environment: {ROLE: gate}
+    networks: {inner: {ipv4_address: 172.29.5.${version + 1}}}
     ports: ["8080:80"]
-  inside:
+  client:
     <<: *common
     network_mode: service:gate
     depends_on: [gate]
@@ -41,8 +41,8 @@ test('fixed addresses and a shared stack survive an update and a drain', async (
     t.is(code, 0, stderr)
     return stdout + stderr
   }
-  const untilWorking = async () => {
-    await until('an answer at the fixed address', () => exec('early', 'wget', '-qO-', '172.29.5.2'))
+  const untilWorking = async (fixed: string) => {
+    await until('an answer at the fixed address', () => exec('early', 'wget', '-qO-', fixed))
     for (const [index, address] of hosts.addresses.entries()) {
       const get = async () => hosts.run(index, 'curl', '-sfm2', '--noproxy', '*', `${address}:8080`)
       await until(`an answer on ${address}`, get)
@@ -52,9 +52,12 @@ test('fixed addresses and a shared stack survive an update and a drain', async (
     return [...nodeIds].join('')
   }
 
-  t.regex(await deploy(1), /^early, gate and inside stay together on one node, because gate has/m)
-  const nodeId = await untilWorking()
-  t.is(await exec('inside', 'hostname', '-i'), '172.29.5.2')
+  t.regex(
+    await deploy(1),
+    /^early, gate and client stay together on node n\d, because early and gate have/m,
+  )
+  const nodeId = await untilWorking('172.29.5.2')
+  t.is(await exec('client', 'hostname', '-i'), '172.29.5.2')
   t.regex(await exec('early', 'nslookup', '-type=a', 'gate.'), /^Address: 172\.29\.5\.2$/m)
   t.regex(await deploy(1), /^No changes\.$/m)
 
@@ -63,8 +66,10 @@ test('fixed addresses and a shared stack survive an update and a drain', async (
   for (const group of ['224.0.0.1', '255.255.255.255', '172.29.5.255'])
     t.regex(await exec('early', 'ping', '-c1', '-W5', group), /from 172\.29\.5\.2/)
 
+  // Two services swap their addresses, and nothing else changes.
   await deploy(2)
-  t.is(await untilWorking(), nodeId)
+  t.is(await exec('early', 'hostname', '-i'), '172.29.5.2')
+  t.is(await untilWorking('172.29.5.3'), nodeId)
   const scaled = await skein(manager, 'service', 'scale', 's_gate=2')
   t.regex(scaled.stderr, /only one task at a time can have a fixed address/)
 
@@ -72,7 +77,7 @@ test('fixed addresses and a shared stack survive an update and a drain', async (
   await until('the move', async () =>
     (await swarm.running(manager)).every((task) => task.NodeID !== nodeId),
   )
-  t.not(await untilWorking(), nodeId)
+  t.not(await untilWorking('172.29.5.3'), nodeId)
   t.notRegex((await skein(manager, 'status')).stdout, /volume/)
 
   await skeinOk(manager, 'stack', 'rm', 's')

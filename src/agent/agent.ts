@@ -152,7 +152,12 @@ export class Agent {
       balancers,
       volumes,
       volumeLocks: new VolumeLocks(store),
-      nodeTasks: { list: () => this.tasks(), onChange: this.onChange },
+      nodeTasks: {
+        list: () => this.tasks(),
+        onChange: this.onChange,
+        untilReleased: async (id, signal) =>
+          await this.#runners.get(id)?.runner.untilReleased(signal),
+      },
       directories: this.#directories,
       slots: this.#slots,
       startSlots: new Semaphore(START_CONCURRENCY_DEFAULT),

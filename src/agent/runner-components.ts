@@ -61,6 +61,8 @@ export interface RunnerComponents extends WatchComponents {
 
 export interface NodeTasks {
   list(): readonly Task[]
+  /** Resolves when the task's container and its network are gone. */
+  untilReleased(taskId: string, signal: AbortSignal): Promise<void>
   readonly onChange: Subscribe
 }
 

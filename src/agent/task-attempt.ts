@@ -55,6 +55,7 @@ import { NS_PER_MS } from '../base/numbers.ts'
 import { waitingForDisk } from './disk-wait.ts'
 import { GateGuard } from './gate-guard.ts'
 import { NetworkOwner } from './network-owner.ts'
+import { untilAddressesFree } from './address-wait.ts'
 
 /** The exit status of a task that was started but has left no trace on this node. */
 const LOST_EXIT: TaskExit = { exitCode: undefined, outOfMemory: false, isNodeShutdown: true }
@@ -241,6 +242,10 @@ export class TaskAttempt {
     let plan = hasWaited && this.#devices && !hasContainer ? await this.#plan(signal) : firstPlan
     await this.#untilGranted(signal)
     await this.#components.volumeLocks?.acquire(this.#task, { signal, onWaiting: this.#onWaiting })
+    await untilAddressesFree(this.#components.nodeTasks, this.#task, {
+      signal,
+      onWaiting: this.#onWaiting,
+    })
     plan = await this.#joined(plan, signal)
     if (!hasContainer) await this.#createContainer(plan, signal)
     // The lease may have run out during the last two steps.

@@ -19,6 +19,7 @@ import { VOLUMES_LABEL } from '../store/specs/service-labels.ts'
 import type { Labels, ServiceSpec } from '../store/specs/spec.ts'
 import { SECRET_AND_CONFIG_KINDS } from './objects.ts'
 import type { FileKind } from './steps.ts'
+import { writtenKey } from '../compose/dialect/single-host.ts'
 
 /** Networks that every node has. */
 const NODE_NETWORKS: ReadonlySet<string> = new Set(['host', 'bridge', 'none'])
@@ -99,7 +100,7 @@ export class StackDescription {
     const describe = (Name: string): DesiredNetwork => {
       const isNamed = (key: string): boolean =>
         objectName({ stack, name }, 'networks', key) === Name
-      const Key = Object.keys(stack.networks).find(isNamed) ?? 'default'
+      const Key = writtenKey(stack, Object.keys(stack.networks).find(isNamed) ?? 'default')
       return { Key, Name, Location: this.#location(['networks', Key]) }
     }
     const { own, external } = networkSpecs(stack, name)

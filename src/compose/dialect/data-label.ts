@@ -24,7 +24,7 @@ export function dataLabel(service: Service, stack: Stack): Labels {
 
 /** A lone replica with a volume needs the label, and so does any user of a local data folder. */
 function needsLabel(service: Service, partners: readonly Service[], stack: Stack): boolean {
-  const volumes = localVolumes(service, stack).filter(({ name }) => !isGroupAnchor(name))
+  const volumes = localVolumes(service, stack)
   if (!isJob(service) && hasOneSlot(service) && volumes.some(({ hasOptions }) => !hasOptions))
     return true
   // A job stays with the service. Its own pin would block a standby that is added later.
@@ -57,7 +57,8 @@ function canMove(service: Service, stack: Stack): boolean {
 
 function localVolumes({ volumes: mounts = [] }: Service, { volumes }: Stack) {
   return mounts.flatMap(({ type = 'volume', source, volume }) => {
-    if (type !== 'volume' || !source) return []
+    // A member of a group must not move for the sake of another, which does not copy its data.
+    if (type !== 'volume' || !source || isGroupAnchor(source)) return []
     const { name = source, driver_opts: options } = volumes[source] ?? {}
     if (NOT_ON_DISK.test(options?.['type'] ?? '')) return []
     const isFolder = volume?.labels?.[FILES_LABEL] !== undefined

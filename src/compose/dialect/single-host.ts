@@ -120,6 +120,13 @@ export function withBridges(
   }
 }
 
+/** Returns the key under which the file declares a network, or the one for which it was added. */
+export function writtenKey({ dialect, networks }: Stack, key: string): string {
+  const { driver, external } = ownValue(networks, key) ?? {}
+  const isAdded = dialect === 'compose' && driver === 'bridge' && external !== true
+  return isAdded ? key.replace(/-local$/, '') : key
+}
+
 function keysOf({ networks = {} }: Service): string[] {
   return Object.keys(networks)
 }

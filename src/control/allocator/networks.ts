@@ -178,7 +178,8 @@ export function withTaskAddresses(
 /**
  * Returns the lowest free address of a network. It comes from the configured IP range if there is
  * one, and otherwise from the subnet, whose first host address is skipped. The gateway and
- * auxiliary addresses are never returned.
+ * auxiliary addresses are never returned. On a bridge, the search starts in the middle, because a
+ * service that is created later may have a fixed address, and those are usually near either end.
  */
 export function freeAddressOn(plan: Plan, network: Network): string | undefined {
   const { IPRange: range = '', AuxiliaryAddresses: auxiliary = {} } =
@@ -190,7 +191,10 @@ export function freeAddressOn(plan: Plan, network: Network): string | undefined 
   const first = Math.max(pool.base, subnet.base + (range === '' ? 2 : 1))
   const end = Math.min(pool.base + pool.size, subnet.base + subnet.size - 1)
   const { networkAddresses } = plan.allocations
-  for (let number = first; number < end; number += 1) {
+  const count = end - first
+  const skipped = Number(isSubnetBridge(network)) * Math.floor(count / 2)
+  for (let index = 0; index < count; index += 1) {
+    const number = first + ((skipped + index) % count)
     if (!networkAddresses.has(number) && !reserved.has(number)) return formatIpv4(number)
   }
   return undefined

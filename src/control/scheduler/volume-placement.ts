@@ -35,7 +35,7 @@ import { dataOfTask, policyOf, type TaskData } from '../volumes/slot-data.ts'
 import { hasLocalData, liveTasks, locationOf, tasksOfSlot } from '../volumes/volume-records.ts'
 import { STILL_STOPPING, homeAt, waitingReason, type Home } from './home.ts'
 import { NODE_FAILURES_MAX } from './ranking.ts'
-import { firstNodeOf, groupAnchorsOf } from '../../store/specs/single-host.ts'
+import { firstNodeOf, groupAnchorsOf, hasOnlyAnchors } from '../../store/specs/single-host.ts'
 
 /** Returns the task's home, or undefined if the task may be assigned to any node. */
 export function findHome(plan: Plan, service: Service, task: Task): Home | undefined {
@@ -103,6 +103,7 @@ class HomeSearch {
   /** Returns where a task continues that cannot use its home, or undefined to start it empty. */
   #nextHome(data: TaskData, home: Home): Home | undefined {
     const other =
+      this.#networkHome(data, home) ??
       this.#followPartner(data, home) ??
       this.#startingHomes().find(isSuitable) ??
       this.#copyHome(data, home)
@@ -145,6 +146,21 @@ class HomeSearch {
     if (leftMs <= 0) return undefined
     const reason = waitingReason(home, `${FAILOVER_DELAY_LABEL}=${ageText(delayMs)}`)
     return { ...home, reason, retryAtMs: nowMs + leftMs }
+  }
+
+  /**
+   * A task cannot start before the owner of its network, so it waits for the owner to find their
+   * next node. If only the task has data, it finds that node, and the owner starts there first.
+   */
+  #networkHome(data: TaskData, home: Home): Home | undefined {
+    const owner = data.sharers.find((other) => usesNetworkOf(data, other))
+    if (owner !== undefined && !leads(data, owner))
+      return heldAt(home, `waiting for service ${owner.service.spec.Name}, whose network it uses`)
+    const [placed] = data.sharers
+      .filter((other) => usesNetworkOf(other, data) && leads(other, data))
+      .flatMap(({ record }) => placedTasks(this.#plan, record))
+      .filter(({ nodeId }) => nodeId !== home.nodeId)
+    return placed && this.#on(placed.nodeId)
   }
 
   /**
@@ -221,7 +237,10 @@ class HomeSearch {
   /** Returns the node that `skein deploy` has chosen for a new group, for the sake of a member. */
   #groupHome(): Home | undefined {
     const [nodeId] = groupAnchorsOf(this.#task.spec).flatMap((anchor) => firstNodeOf(anchor) ?? [])
-    return nodeId === undefined || isGone(this.#plan.store, nodeId) ? undefined : this.#on(nodeId)
+    if (nodeId === undefined || isGone(this.#plan.store, nodeId)) return undefined
+    const home = this.#on(nodeId)
+    // The client does not know everything that a task needs, such as its image's platform.
+    return home.lacksCapacity === false && home.isTemporary !== true ? undefined : home
   }
 
   /** Returns the nodes of the slot's other tasks that are starting, and may already be writing. */
@@ -329,6 +348,14 @@ class HomeSearch {
   #at(location: VolumeLocation): Home {
     return homeAt(this.#plan, this.#service, this.#task, location)
   }
+}
+
+function usesNetworkOf(guest: TaskData, owner: TaskData): boolean {
+  return guest.service.spec.TaskTemplate.RunOptions?.networkOwner === owner.service.spec.Name
+}
+
+function leads(guest: TaskData, owner: TaskData): boolean {
+  return hasOnlyAnchors(owner.current) && !hasOnlyAnchors(guest.current)
 }
 
 function mayLeave({ record, policy, sharers }: TaskData, home: Home): boolean {

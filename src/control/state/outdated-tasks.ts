@@ -57,7 +57,11 @@ function isPullingWithOldCredentials(
 /** Whether the task has the same ports and networks as its service. */
 export function hasSameEndpoint(task: Task, service: Service): boolean {
   if (!isDeepStrictEqual(task.ports, service.endpoint?.ports)) return false
-  return isDeepStrictEqual(networkNames(task), networkNames(service.endpoint))
+  if (!isDeepStrictEqual(networkNames(task), networkNames(service.endpoint))) return false
+  return (service.endpoint?.networks ?? []).every(({ address, ipv6Address }, index) => {
+    const own = task.networks?.[index]
+    return own?.ipv6Address === ipv6Address && (address === undefined || own?.address === address)
+  })
 }
 
 function networkNames(owner: Pick<Task, 'networks'> | undefined): string[] {

@@ -18,7 +18,7 @@ import { hostnameOf, nodeReference, timeText } from './move-text.ts'
 import { allowsNode, hasOneSlot, partnersOf, plainVolumeNames } from './partners.ts'
 import { sitesOfVolume } from './reported-volumes.ts'
 import { dataOfRecord, type SlotDataView } from './slot-data.ts'
-import { isGroupAnchor } from '../../store/specs/single-host.ts'
+import { hasOnlyAnchors, isGroupAnchor } from '../../store/specs/single-host.ts'
 
 export interface VolumeTrouble {
   readonly reason: string
@@ -83,7 +83,7 @@ export function missingTrouble(data: SlotDataView): VolumeTrouble | undefined {
   const held = heldTask(store, tasks)
   const names = held ? missingVolumesOf(held) : current.volumes
   if (held?.status.err !== undefined) return choiceTrouble(data, held.status.err, names)
-  if (!tasks.some(isPending)) return undefined
+  if (!tasks.some(isPending) || waitsForGroup(data)) return undefined
   if (hasLostSource(data)) {
     const cause = `node ${current.hostname} no longer has ${formatVolumes(names)}`
     return choiceTrouble(data, `waiting for its data: ${cause}`, names)
@@ -93,6 +93,11 @@ export function missingTrouble(data: SlotDataView): VolumeTrouble | undefined {
   const fate = record.isNodeRevoked ? 'was revoked' : 'has left the swarm'
   const home = `node ${current.hostname}, which has ${formatVolumes(names)}`
   return choiceTrouble(data, `waiting for its data: ${home}, ${fate}`, names)
+}
+
+/** Returns the member whose data the slot waits for, if it has none of its own. */
+export function waitsForGroup({ current, sharers }: SlotDataView): SlotDataView | undefined {
+  return hasOnlyAnchors(current) ? sharers.find((each) => !hasOnlyAnchors(each.current)) : undefined
 }
 
 /** A move keeps trying, because the disk may return. No task is on the node to report the loss. */
@@ -107,6 +112,7 @@ function hasLostSource({ store, record, move, tasks }: SlotDataView): boolean {
 export function awayTrouble(data: SlotDataView): VolumeTrouble | undefined {
   const { service, record, current, node } = data
   if (!data.isChecked || data.move !== undefined || startsAfresh(record)) return undefined
+  if (waitsForGroup(data)) return undefined
   // `skein deploy` pins such a service by itself, so a drain needs the same explanation.
   const { Mounts = [] } = service.spec.TaskTemplate.ContainerSpec
   const isHeld = node?.spec.Availability === 'drain' && Mounts.some(isComposeMount)

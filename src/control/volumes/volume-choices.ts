@@ -15,7 +15,7 @@ import { hasStarted } from '../model/task-volumes.ts'
 import { isTrying } from '../state/pair-state.ts'
 import { claimsOf, reportOf, reportsNamed } from './claims.ts'
 import { ON_NEW_NODE, locationOn, withDismissed, withFields, writeRecords } from './copy-records.ts'
-import { divergedVolumes, splitPartners } from './data-conflicts.ts'
+import { divergedVolumes, splitPartners, waitsForGroup } from './data-conflicts.ts'
 import { acceptGlobalLosses, refusal, releaseGlobalTasks } from './global-volumes.ts'
 import { nodeReference } from './move-text.ts'
 import { allowsNode } from './partners.ts'
@@ -68,6 +68,9 @@ export function chooseVolumes(store: StoreView, service: Service, choice: Volume
     return releaseGlobalTasks(store, service, node?.id)
   }
   const actions = chosenSlots(store, service, choice).flatMap((own) => {
+    const member = node ? undefined : waitsForGroup(own)?.service.spec.Name
+    if (member !== undefined)
+      throw refusal(service, `it has no data, and stays with service ${member}; name that one`)
     const group = withSharers(own)
     // If the node lacks only some of the volumes, the others keep their data when starting empty.
     const missing = group.flatMap(missingVolumes)

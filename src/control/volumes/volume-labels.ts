@@ -29,6 +29,7 @@ import {
   plainVolumeNames,
 } from './partners.ts'
 import { isGroupAnchor } from '../../store/specs/single-host.ts'
+import { nameList } from '../../base/wording.ts'
 
 /** Returns the labels that make the swarm copy the service's volumes. */
 function copyingLabels(spec: ServiceSpec): string[] {
@@ -128,8 +129,11 @@ interface Sharing {
 
 /** Warns about services that mount the same named volume and may not see the same files. */
 export function sharingWarnings(store: StoreView, spec: ServiceSpec): string[] {
-  const names = plainVolumeNames(spec)
-  return othersMounting(store, spec, names).flatMap(({ spec: other }) => {
+  const { anchors = [], names = [] } = Object.groupBy(plainVolumeNames(spec), (name) =>
+    isGroupAnchor(name) ? 'anchors' : 'names',
+  )
+  const members = othersMounting(store, spec, anchors).map((other) => other.spec)
+  const shared = othersMounting(store, spec, names).flatMap(({ spec: other }) => {
     const both = { spec, other, names: plainVolumeNames(other).filter((n) => names.includes(n)) }
     const withSites = [spec, other].filter((each) => isPerSite(store, each))
     const isKept = arePartners(store, spec, other)
@@ -141,6 +145,31 @@ export function sharingWarnings(store: StoreView, spec: ServiceSpec): string[] {
       `see different files, because each node has its own and ${cause}`
     const labels = isKept ? pinWarning(both) : followWarning(both)
     return [cause ? split : [], labels ?? []].flat()
+  })
+  return [...shared, ...groupWarnings(store, spec, members)]
+}
+
+/** Warns if a service cannot stay with the other members of its group, or cannot move with them. */
+function groupWarnings(
+  store: StoreView,
+  spec: ServiceSpec,
+  members: readonly ServiceSpec[],
+): string[] {
+  if (members.length === 0 || store.list('nodes').length < 2) return []
+  if (!hasOneSlot(spec)) {
+    const others = nameList(members.map(({ Name }) => Name))
+    return [`service ${spec.Name} can have several tasks, which may run apart from ${others}`]
+  }
+  return members.flatMap((other) => {
+    const [pinned, moving] = (['wait', 'move'] as const).map(
+      (onDrain) => [spec, other].find((each) => dataPolicy(each).onDrain === onDrain)?.Name,
+    )
+    if (pinned === undefined || moving === undefined) return []
+    return (
+      `service ${moving} will neither move nor fail over, because it stays on one node with ` +
+      `service ${pinned}, which is pinned to its data; give ${pinned} the same ${VOLUMES_LABEL} ` +
+      `labels, or give ${moving} its own placement to take it out of the group`
+    )
   })
 }
 

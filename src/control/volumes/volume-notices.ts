@@ -34,7 +34,7 @@ import {
 } from './move-text.ts'
 import { dataOfService, type SlotDataView } from './slot-data.ts'
 import { findSlotData } from './volume-records.ts'
-import { isGroupAnchor } from '../../store/specs/single-host.ts'
+import { hasOnlyAnchors, isGroupAnchor } from '../../store/specs/single-host.ts'
 
 /** `explain` shows the notices that say why a task waits or lacks a copy. */
 const CHECKS = [
@@ -176,7 +176,7 @@ export function dataNotice(
   homeId: string,
 ): StartNotice | undefined {
   // A group's anchor has no files to lose.
-  if (data.current.volumes.every(isGroupAnchor)) return undefined
+  if (hasOnlyAnchors(data.current)) return undefined
   const replaced = data.replaced?.filter((name) => !isGroupAnchor(name)) ?? []
   return describeStart(store, { ...data, replaced }, homeId)
 }

@@ -51,7 +51,7 @@ class Swarm {
     const facts = {
       nodes: ['a', 'b'].map((id) => ({ id, name: id, isUsable: true })),
       nodesOf: (id: string) => [this.places[id] ?? 'a'],
-      suitableNode: async () => undefined,
+      suitableNodes: async () => ['b', 'a'],
     }
     if (!isOld) await groupServices(draft, { name, written: loaded.stack, networks, others }, facts)
     const { stack } = draft.result()
@@ -152,7 +152,10 @@ test('services whose volumes are on two nodes are not gathered', async (t) => {
   swarm.volumes = { s_one: 'a', s_two: 'b' }
   const services = { gate: { volumes: [...SOCKET.volumes, 'one:/1'] }, db: { volumes: ['two:/2'] } }
   const text = await swarm.deploy('s', services, { volumes: { one: {}, two: {} } })
-  t.regex(text, /^Warning: gate and db belong on one node, .* volumes are on a and b\. Move them/)
+  t.regex(
+    text,
+    /^Warning: gate and db belong on one node, .* volumes tie them to a and b\. Move those/,
+  )
   t.deepEqual(swarm.anchors('s_gate'), [])
 })
 
@@ -178,6 +181,28 @@ test('network_mode names the final owner, also in another project', async (t) =>
   t.regex(
     await swarm.deploy('x', { a: { network_mode: 'container:missing' } }),
     /"missing" does not name/,
+  )
+})
+
+test('members that share no anchor get a first node, and a copy schedule moves no other', async (t) => {
+  const swarm = new Swarm()
+  const services = {
+    app: { volumes: ['app:/app'] },
+    vpn: {
+      ...at('172.29.5.2'),
+      volumes: ['vpn:/vpn'],
+      deploy: { labels: { 'skein.volumes.copy': '@daily' } },
+    },
+    client: { network_mode: 'service:vpn' },
+  }
+  await swarm.deploy('s', services, { ...SUBNET, volumes: { app: {}, vpn: {} } })
+  t.deepEqual(
+    ['s_app', 's_client'].map((name) => swarm.anchors(name)),
+    [['network_s_default-local on b'], ['service_s_vpn on b']],
+  )
+  t.deepEqual(
+    [...swarm.specs.values()].map(({ Labels }) => Labels?.['skein.volumes']),
+    ['pin', 'move', undefined],
   )
 })
 

@@ -28,8 +28,8 @@ export interface NodeFacts {
   readonly nodes: readonly NodeState[]
   /** Returns the nodes of the tasks that a service of any stack should be running. */
   nodesOf(serviceId: string): string[]
-  /** Returns a node with the devices and paths of all these services, unless any node will do. */
-  suitableNode(services: readonly string[]): Promise<string | undefined>
+  /** Returns the usable nodes with the devices and paths of these services, least busy first. */
+  suitableNodes(services: readonly string[]): Promise<string[]>
 }
 
 /** Ties that have members in common. */
@@ -63,8 +63,7 @@ export class Grouping {
   }
 
   #offer(group: Group): void {
-    const outsiders = group.ties.flatMap((tie) => tie.outsiders ?? [])
-    const names = [...new Set([...group.members, ...outsiders.map(({ Spec }) => Spec.Name)])]
+    const names = namesOf(group)
     if (this.#facts.nodes.length === 1 || names.length === 1) return
     const nodeIds = new Set([...this.#nodesOf(group.members), ...this.#nodesNear(group)])
     const state = nodeIds.size > 1 ? `run on ${this.#names([...nodeIds])}` : 'may be separated'
@@ -78,19 +77,38 @@ export class Grouping {
     const newcomers = members.filter((key) =>
       ties.some((tie) => tie.members.includes(key) && !this.#deployedAnchor(key, tie)),
     )
-    const home = ties.flatMap(({ anchor }) => this.#nodeWith(anchor, 'live') ?? [])
+    const home = ties.flatMap((tie) => this.#homeOf(tie) ?? [])
     const data = newcomers
       .flatMap((key) => dataVolumesOf(this.#draft, key))
       .flatMap((name) => this.#nodeWith(name, 'live') ?? this.#nodeWith(name, 'standalone') ?? [])
     const [held, running] = [[...home, ...data], this.#nodesOf(newcomers)]
     const canGather = newcomers.length === 0 || this.#canGather(group, { held, running })
     const [nearest] = [...held, ...running, ...this.#nodesNear(group)]
-    const nodeId = nearest ?? (await this.#facts.suitableNode(members))
+    const nodeId = nearest ?? (await this.#firstNode(group))
     for (const tie of ties) {
       for (const key of tie.members.filter((each) => canGather || this.#deployedAnchor(each, tie)))
-        this.#anchor(key, tie, home.length > 0 ? undefined : nodeId)
+        this.#anchor(key, tie, this.#homeOf(tie) === undefined ? nodeId : undefined)
     }
     if (canGather) this.#announce(group, nodeId)
+  }
+
+  /** An anchor on a node that is unusable counts only while a service waits for that node. */
+  #homeOf(tie: Tie): string | undefined {
+    const { anchor, members, outsiders = [] } = tie
+    const nodeId = this.#nodeWith(anchor, 'live')
+    const isUsed =
+      members.some((key) => this.#deployedAnchor(key, tie)) ||
+      outsiders.some((service) => anchorsOf(service).includes(anchor))
+    const isUsable = this.#facts.nodes.find(({ id }) => id === nodeId)?.isUsable === true
+    return isUsed || isUsable ? nodeId : undefined
+  }
+
+  /** Leaves the choice to the scheduler if any node will do, and one anchor joins all members. */
+  async #firstNode({ ties, members }: Group): Promise<string | undefined> {
+    const suitable = await this.#facts.suitableNodes(members)
+    const isJoined = ties.some((tie) => tie.members.length === members.length)
+    const isFree = this.#facts.nodes.every(({ id, isUsable }) => !isUsable || suitable.includes(id))
+    return isJoined && isFree ? undefined : suitable[0]
   }
 
   /** Data is never left behind, and a task changes its node only on request. */
@@ -100,10 +118,10 @@ export class Grouping {
     const wouldMove = new Set([...held, ...running]).size > 1
     if (!hasSplitData && (!wouldMove || wantsSingleNode(draft.loaded.stack))) return true
     const obstacle = hasSplitData
-      ? `their volumes are on ${this.#names(held)}. Move them to one node first: deploy once ` +
+      ? `volumes tie them to ${this.#names(held)}. Move those to one node first: deploy once ` +
         'with a constraint for that node and the label skein.volumes=move'
       : `they run on ${this.#names([...held, ...running])}. ${HOW_TO_ASK}`
-    const subject = `${nameList(group.members)} belong on one node`
+    const subject = `${nameList(namesOf(group))} belong on one node`
     const message = `${subject}, because ${causeOf(group)}, but ${obstacle}`
     const required = group.ties.find(({ isRequired }) => isRequired)
     if (required === undefined) draft.notices.add(`Warning: ${message}.`)
@@ -116,10 +134,10 @@ export class Grouping {
     const outsiders = group.ties.flatMap(({ outsiders: services = [], anchor }) =>
       services.map((each) => ({ name: each.Spec.Name, isTied: anchorsOf(each).includes(anchor) })),
     )
-    const namesOf = (isTied: boolean): string[] => [
+    const others = (isTied: boolean): string[] => [
       ...new Set(outsiders.flatMap((each) => (each.isTied === isTied ? each.name : []))),
     ]
-    const [names, loose] = [[...group.members, ...namesOf(true)], namesOf(false)]
+    const [names, loose] = [[...group.members, ...others(true)], others(false)]
     const place = nodeId === undefined ? 'one node' : `node ${this.#names([nodeId])}`
     if (names.length > 1)
       notices.add(`${nameList(names)} stay together on ${place}, because ${cause}.`)
@@ -175,6 +193,11 @@ export class Grouping {
     const { nodes } = this.#facts
     return nameList(nodes.flatMap(({ id, name }) => (nodeIds.includes(id) ? name : [])).toSorted())
   }
+}
+
+function namesOf({ ties, members }: Group): string[] {
+  const outsiders = ties.flatMap((tie) => tie.outsiders ?? [])
+  return [...new Set([...members, ...outsiders.map(({ Spec }) => Spec.Name)])]
 }
 
 /** One cause is enough if it covers the whole group. */

@@ -36,13 +36,19 @@ export async function planGroups(
     Spec.Labels?.[STACK_LABEL] === name ? 'services' : 'others',
   )
   const draft = new StackDraft(mounts.loaded, name, { services, tasks, volumes })
+  const load = Map.groupBy(tasks, ({ NodeID }) => NodeID)
+  const usable = nodes
+    .filter(({ Spec, Status }) => Status.State === 'ready' && Spec.Availability === 'active')
+    .map(({ ID }) => ID)
+    .toSorted((a, b) => (load.get(a)?.length ?? 0) - (load.get(b)?.length ?? 0))
   const facts: NodeFacts = {
-    nodes: nodes.map(({ ID: id, Description, Spec, Status }) => {
-      const isUsable = Status.State === 'ready' && Spec.Availability === 'active'
-      return { id, name: Description.Hostname, isUsable }
-    }),
+    nodes: nodes.map(({ ID: id, Description }) => ({
+      id,
+      name: Description.Hostname,
+      isUsable: usable.includes(id),
+    })),
     nodesOf: (id) => tasks.flatMap(({ ServiceID, NodeID }) => (ServiceID === id && NodeID) || []),
-    suitableNode: (keys) => suitableNode(api, draft, keys, facts.nodes),
+    suitableNodes: (keys) => suitableNodes(api, draft, keys, usable),
   }
   await groupServices(draft, { name, networks, others, written: written.stack }, facts)
   if (draft.problems.length > 0) throw deploymentError(draft.problems)
@@ -112,12 +118,12 @@ function checkAddresses(
   }
 }
 
-async function suitableNode(
+async function suitableNodes(
   api: SwarmApi,
   draft: StackDraft,
   keys: readonly string[],
-  nodes: NodeFacts['nodes'],
-): Promise<string | undefined> {
+  usable: string[],
+): Promise<string[]> {
   const services = keys.map((key) => draft.service(key))
   const constraint = services.flatMap(({ deploy }) => deploy?.placement?.constraints ?? [])
   const path = services
@@ -125,9 +131,7 @@ async function suitableNode(
     .flatMap((device) =>
       typeof device !== 'string' && device.source.startsWith('/') ? device.source : [],
     )
-  if (constraint.length + path.length === 0) return undefined
-  const usable = nodes.filter(({ isUsable }) => isUsable).map(({ id }) => id)
+  if (constraint.length + path.length === 0) return usable
   const answers = await pathSurvey(api)({ path, constraint })
-  const suitable = answers.filter(({ id, missing }) => missing?.length === 0 && usable.includes(id))
-  return suitable.length === usable.length ? undefined : suitable[0]?.id
+  return usable.filter((id) => answers.find((answer) => answer.id === id)?.missing?.length === 0)
 }

@@ -30,6 +30,11 @@ export function isGroupAnchor(volume: string | undefined): boolean {
   return volume?.startsWith(GROUP_PREFIX) === true
 }
 
+/** Whether a slot has no data, and stays on its node only for the sake of its group. */
+export function hasOnlyAnchors({ volumes }: { readonly volumes: readonly string[] }): boolean {
+  return volumes.every(isGroupAnchor)
+}
+
 export function groupAnchorsOf({ ContainerSpec }: TaskSpec): MountSpec[] {
   return (ContainerSpec.Mounts ?? []).filter(({ Source }) => isGroupAnchor(Source))
 }
