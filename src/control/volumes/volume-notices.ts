@@ -178,7 +178,8 @@ export function dataNotice(
   // A group's anchor has no files to lose.
   if (hasOnlyAnchors(data.current)) return undefined
   const replaced = data.replaced?.filter((name) => !isGroupAnchor(name)) ?? []
-  return describeStart(store, { ...data, replaced }, homeId)
+  const renamed = data.renamed?.filter((location) => !hasOnlyAnchors(location)) ?? []
+  return describeStart(store, { ...data, replaced, renamed }, homeId)
 }
 
 function describeStart(store: StoreView, data: SlotData, homeId: string): StartNotice | undefined {
