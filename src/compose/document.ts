@@ -319,10 +319,11 @@ function childOf(tree: Tree, key: Path[number]): Tree | undefined {
 
 /** Returns whether there is a value at a path. */
 export function hasPath(tree: Tree, path: Path): boolean {
-  const [first, ...rest] = path
-  if (first === undefined) return true
-  const next = childOf(tree, first)
-  return next !== undefined && hasPath(next, rest)
+  return nodeAt(tree, path) !== undefined
+}
+
+export function nodeAt(tree: Tree, path: Path): Tree | undefined {
+  return path.reduce<Tree | undefined>((node, key) => node && childOf(node, key), tree)
 }
 
 /** Converts a tree to plain data in which every scalar is a string or null. */

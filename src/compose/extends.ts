@@ -116,6 +116,7 @@ function inherit(base: Service, link: Link, { included, dialect }: ServiceReader
   const own = link.isBaseFile ? withAbsolutePaths(resolved, link.scope, defaultContext) : resolved
   // A tag on the whole service applies to earlier files, not to the service's base.
   const cleared = link.source.cleared.filter((path) => path.length > 2)
+  assertResettable(base, link)
   const isReplaced = link.source.cleared.some((path) =>
     isDeepStrictEqual(path, ['services', link.name].slice(0, path.length)),
   )
@@ -127,6 +128,18 @@ function inherit(base: Service, link: Link, { included, dialect }: ServiceReader
   )
   const { services } = mergeFiles<StackFile>(earlier, own, cleared)
   return services?.[link.name] ?? {}
+}
+
+/** Compose ignores a tag for part of an option that the base has in its short form. */
+function assertResettable({ notations = {} }: Service, { name, source }: Link): void {
+  for (const path of source.cleared) {
+    const [, service, option, part] = path
+    const isShort = service === name && `short ${option}` in notations
+    if (!isShort || path.length !== 4 || (option === 'build' && part !== 'context')) continue
+    if (hasPath(source.tree, path)) continue
+    const problem = 'Compose ignores !reset for an entry that the base has in the short syntax'
+    throw errorAtPath([source], path, `${problem}; put !override on the whole of "${option}"`)
+  }
 }
 
 function serviceOf({ name, source }: Link): Service | undefined {

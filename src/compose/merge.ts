@@ -76,7 +76,27 @@ function environmentFilePath(entry: EnvironmentFile): string | undefined {
 export function mergeFiles<T extends Mapping>(earlier: T, later: T, cleared: readonly Path[]): T {
   const paths = cleared.flatMap((path) => [path, ...clearedNotations(earlier, later, path)])
   const base = paths.reduce<Mapping>((rest, path) => withoutPath(rest, path), earlier)
-  return mergeMappings(base, later, []) as T
+  const nulls = overridingNulls(base, later)
+  return mergeMappings(
+    base,
+    nulls.reduce<Mapping>((rest, path) => withoutPath(rest, path), later),
+    [],
+  ) as T
+}
+
+/** In Compose, a logging option that is null keeps its earlier value. */
+function overridingNulls(earlier: Mapping, later: Mapping): Path[] {
+  return Object.entries((later['services'] ?? {}) as Record<string, Service>).flatMap(
+    ([name, { notations = {}, logging = {} }]) => {
+      const old = valueAt(earlier, ['services', name, 'logging'])
+      if (!isRecord(old) || changesDriver(old, logging)) return []
+      return Object.entries(logging.options ?? {}).flatMap(([option, value]) => {
+        const isKept =
+          `null ${option}` in notations && valueAt(old, ['options', option]) !== undefined
+        return isKept && value === '' ? [['services', name, 'logging', 'options', option]] : []
+      })
+    },
+  )
 }
 
 /**

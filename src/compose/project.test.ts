@@ -141,3 +141,14 @@ test('a form that Compose reads in a surprising way is refused with its line', (
   t.deepEqual(loadWeb(`environment: {A: 1}${reset}`).stack.services['web']?.environment, {})
   t.throws(() => loadProject(options({ 'compose.yaml': '# Nothing' })), { message: /is empty/ })
 })
+
+test('a null logging option and a reset of an inherited short form are read as in Compose', (t) => {
+  const base = 'image: i, depends_on: [c], logging: {driver: local, options: {max-file: "3"}}'
+  const load = (own: string): LoadedStack => {
+    const text = `services: {c: {image: i}, a: {${base}}, b: {extends: a, ${own}}}`
+    return loadProject(options({ 'compose.yaml': text })).loaded
+  }
+  const { logging } = load('logging: {options: {max-file: null}}').stack.services['b'] ?? {}
+  t.deepEqual(logging?.options, { 'max-file': '3' })
+  t.throws(() => load('depends_on: {c: !reset null}'), { message: /:1: .*Compose ignores !reset/ })
+})

@@ -3,12 +3,14 @@
  * them. `cluster-tests/compose-answers/` compares the result with the program's.
  */
 import { formatGoDuration, parseDuration } from '../../formats/quantity.ts'
-import { hasPath, type Leaf, type Tree } from '../document.ts'
+import { hasPath, nodeAt, type Leaf, type Tree } from '../document.ts'
 import type { Path } from '../errors.ts'
 import type { StackFile } from '../schema.ts'
 import { mapValues } from '../specs/resolve-content.ts'
 
 const PAIR_OPTIONS = ['environment', 'labels', 'sysctls', 'build.args', 'deploy.labels']
+
+const SHORT_OPTIONS = ['build', 'depends_on', 'networks']
 
 type TextLeaf = Leaf & { readonly text: string }
 type Rewrite = (leaf: TextLeaf, notice: (message: string) => void) => Tree
@@ -95,14 +97,29 @@ function unquoted(part: string): string {
   return text.replaceAll(/\\(.)/gs, (_, letter: string) => ({ n: '\n', t: '\t' })[letter] ?? letter)
 }
 
-/** Records whether each service writes its `NAME=value` settings as a list or as a mapping. */
+/**
+ * Records the notations that matter to a merge: whether `NAME=value` settings are a list or a
+ * mapping, which options have their short form, and which logging options are null.
+ */
 export function withNotations(content: StackFile, tree: Tree): StackFile {
   const services = mapValues(content.services ?? {}, (service, name) => {
     const notations = PAIR_OPTIONS.flatMap((option) => {
       const path = ['services', name, ...option.split('.')]
       return hasPath(tree, path) ? [[option, hasPath(tree, [...path, 0]) ? 'list' : 'mapping']] : []
     })
-    return { ...service, notations: Object.fromEntries(notations) as Record<string, string> }
+    const short = SHORT_OPTIONS.filter(
+      (option) => nodeAt(tree, ['services', name, option])?.kind !== 'mapping' && option in service,
+    )
+    const nulls = Object.keys(service.logging?.options ?? {}).filter((option) => {
+      const node = nodeAt(tree, ['services', name, 'logging', 'options', option])
+      return node?.kind === 'leaf' && node.text === null
+    })
+    const entries = [
+      ...notations,
+      ...short.map((option) => [`short ${option}`, 'short']),
+      ...nulls.map((option) => [`null ${option}`, 'null']),
+    ]
+    return { ...service, notations: Object.fromEntries(entries) as Record<string, string> }
   })
   return { ...content, services }
 }
