@@ -635,6 +635,20 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       ['drain', 'n1'],
     ],
   },
+  'an update skips a pair whose primary is cut off before its new task has started': {
+    sites: 'aa',
+    events: [
+      web({
+        order: 'stop-first',
+        labels: ['skein.standby=5s', 'skein.replicas-per-site=2', NO_DOWNLOAD],
+      }),
+      wait(600),
+      ['update badly', 'web', 2],
+      wait(600),
+      ['cut off', 'n1'],
+      wait(12_000),
+    ],
+  },
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {

@@ -12,7 +12,7 @@ import type { Node } from '../../../store/tables/nodes.ts'
 import type { Service } from '../../../store/tables/services.ts'
 import { slotKey, type Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
-import { isLost } from '../../model/node-condition.ts'
+import { isDown, isLost } from '../../model/node-condition.ts'
 import { slotKeyOf } from '../../model/slot-index.ts'
 import { isCanaryNode, isOnTrial } from '../../model/canaries.ts'
 import { isDirty } from '../../state/outdated-tasks.ts'
@@ -205,8 +205,11 @@ class AvailabilityOracle {
     // On a full network, the new task gets the address that the old one is about to give up.
     const isStuck = ({ status: { err } }: Task): boolean =>
       err !== undefined && (fits || err.includes('no free address'))
+    // An update skips a slot whose node is down, even if the slot has a standby on another node.
+    const hasPrimaryDown = ({ standby }: Task): boolean =>
+      standby !== undefined && isDown(store, standby.partnerNodeId)
     const isHeldUp = (each: Task): boolean =>
-      isLost(store, each) || (isUnassigned(each) && isStuck(each))
+      isLost(store, each) || hasPrimaryDown(each) || (isUnassigned(each) && isStuck(each))
     const down = slots.values().filter((key) => {
       return live.some((each) => slotKeyOf(each) === key && !isHeldUp(each))
     })
