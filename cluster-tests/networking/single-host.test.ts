@@ -58,7 +58,10 @@ test('fixed addresses and a shared stack survive an update and a drain', async (
   )
   const nodeId = await untilWorking('172.29.5.2')
   t.is(await exec('client', 'hostname', '-i'), '172.29.5.2')
-  t.regex(await exec('early', 'nslookup', '-type=a', 'gate.'), /^Address: 172\.29\.5\.2$/m)
+  for (const server of [[], ['127.0.0.11']]) {
+    const answer = await exec('early', 'nslookup', '-type=a', 'gate.', ...server)
+    t.regex(answer, /^Address: 172\.29\.5\.2$/m)
+  }
   t.regex(await deploy(1), /^No changes\.$/m)
 
   const gate = (await swarm.running(manager)).find(({ Spec }) => Spec.ContainerSpec.Env)

@@ -12,6 +12,7 @@ import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { toolsImage, traefikImage } from '../harness/program-images.ts'
 import { earlierRelease } from '../harness/releases.ts'
 import { IMAGE } from '../harness/swarm.ts'
+import { processesIn, signalAll } from '../harness/processes.ts'
 
 const SUBNET = '198.51.100'
 const KERNEL = ['root', 'namespaces', 'nftables', 'overlays', 'busybox'] as const
@@ -191,6 +192,8 @@ appTest('a VPN, a DNS filter and Traefik answer after reboots and an update', as
   for (let boots = 0; boots < 3; boots += 1) {
     for (const [index, daemon] of swarm.daemons.entries()) {
       await swarm.cutPower(daemon)
+      // The keeper would otherwise survive, with its sockets in the old network stack.
+      signalAll(processesIn(hosts.names[index] ?? ''), 'SIGKILL')
       hosts.reset(index)
     }
     await Promise.all([manager.start(), worker.start()])

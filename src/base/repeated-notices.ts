@@ -35,8 +35,8 @@ export function parseMessage(text: string, names: ServiceNames): Message {
 }
 
 /** Keeps the first message for each cause, and adds the names of the other services to it. */
-export function groupMessages(texts: Iterable<string>, names: ServiceNames): string[] {
-  const messages = [...new Set(texts)].map((text) => parseMessage(text, names))
+export function groupMessages(messages: Iterable<string>, names: ServiceNames): string[] {
+  const messages = [...new Set(messages)].map((text) => parseMessage(text, names))
   return [...Map.groupBy(messages, ({ cause }) => cause).values()].flatMap((group) => {
     const [first, ...others] = group
     // The subject of a message is the one service in which it differs from the first.
@@ -59,5 +59,7 @@ export function groupErrors(message: string): string {
   )
   const errors = message.split(/\n(?! )/)
   const byLine = Map.groupBy(errors, (text) => /^\S+:\d+: /.exec(text)?.[0] ?? Symbol(text))
-  return [...byLine.values()].flatMap((texts) => groupMessages(texts, new Map(keys))).join('\n')
+  return [...byLine.values()]
+    .flatMap((messages) => groupMessages(messages, new Map(keys)))
+    .join('\n')
 }

@@ -26,9 +26,9 @@ export class GroupedWarnings implements Disposable {
   }
 
   flush(): void {
-    const texts = this.#pending.splice(0)
-    for (const text of texts) this.#printedCauses.add(parseMessage(text, this.#names).cause)
-    for (const text of groupMessages(texts, this.#names)) this.#write(text)
+    const messages = this.#pending.splice(0)
+    for (const text of messages) this.#printedCauses.add(parseMessage(text, this.#names).cause)
+    for (const text of groupMessages(messages, this.#names)) this.#write(text)
   }
 
   [Symbol.dispose](): void {

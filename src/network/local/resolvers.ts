@@ -26,6 +26,7 @@ import {
 import type { LocalNames } from './names.ts'
 import type { ConnectedContainer } from './network-files.ts'
 import type { BaseComponents } from '../../base/components.ts'
+import { isForTasks } from './task-bridges.ts'
 
 /** Maximum number of servers that a container will use (`MAXNS` in resolv.conf(5)). */
 const SERVERS_MAX = 3
@@ -72,7 +73,15 @@ export class LocalResolvers {
   }
 
   /** Brings the resolvers, the keeper and the containers up to date. Calls must not overlap. */
-  async sync(state: ServedState): Promise<void> {
+  async sync(all: ServedState): Promise<void> {
+    // Tasks use the swarm's resolver.
+    const state = {
+      ...all,
+      networks: all.networks.filter((network) => !isForTasks(network)),
+      containers: all.containers.filter(
+        ({ endpoints }) => !endpoints.some(({ network }) => isForTasks({ id: network })),
+      ),
+    }
     // Containers cannot reach servers on the host's loopback.
     this.#hostServers = (await this.#resolvConf.servers()).filter(
       (server) => !isLoopbackAddress(server),
