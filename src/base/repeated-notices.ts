@@ -35,8 +35,8 @@ export function parseMessage(text: string, names: ServiceNames): Message {
 }
 
 /** Keeps the first message for each cause, and adds the names of the other services to it. */
-export function groupMessages(messages: Iterable<string>, names: ServiceNames): string[] {
-  const messages = [...new Set(messages)].map((text) => parseMessage(text, names))
+export function groupMessages(lines: Iterable<string>, names: ServiceNames): string[] {
+  const messages = [...new Set(lines)].map((text) => parseMessage(text, names))
   return [...Map.groupBy(messages, ({ cause }) => cause).values()].flatMap((group) => {
     const [first, ...others] = group
     // The subject of a message is the one service in which it differs from the first.
