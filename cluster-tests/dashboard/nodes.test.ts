@@ -25,9 +25,10 @@ test.before(async () => {
   await swarm.loadImage()
   const service = ['--name', 'web', '--replicas', '3', '--env', 'PASSWORD=hunter2', IMAGE]
   await skeinOk(swarm.node(0), 'service', 'create', '--detach', ...service)
+  // Chromium aborts its requests when the host's addresses change, as they do for a first task.
+  await swarm.untilRunning(swarm.node(0), 3)
   browser = resources.use(await TestBrowser.launch())
   tab = await browser.open(resources.use(await DashboardProcess.start(swarm.node(0))).link)
-  await swarm.untilRunning(swarm.node(0), 3)
 })
 
 test.after.always(() => resources.disposeAsync())
