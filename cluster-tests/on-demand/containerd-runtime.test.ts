@@ -1,6 +1,6 @@
 /** Runs the conformance suites against containerd, and checks what happens while it is down. */
 import { once } from 'node:events'
-import { existsSync, readFileSync, readdirSync, symlinkSync, watch } from 'node:fs'
+import { existsSync, readFileSync, readdirSync, symlinkSync, watch, writeFileSync } from 'node:fs'
 import { mkdir, mkdtemp, rm } from 'node:fs/promises'
 import { createConnection } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -251,6 +251,15 @@ withContainerd('health checks pass while containerd is killed in the middle of t
   await t.throwsAsync(once(createConnection(containerd.address), 'connect'), {
     code: 'ECONNREFUSED',
   })
+})
+
+withContainerd('a health check passes after runc was killed while starting one', async (t) => {
+  const plan = await startUp(t, { check: 'echo well' })
+  const bundle = readFileSync(join(plan.directory, 'shim-bundle'), 'utf8')
+  writeFileSync(join(bundle, '.health-check.pid'), '')
+  const limits = { timeoutMs: 60_000, signal: timeoutSignal() }
+  const result = await requireCapability(fixture().executor, 'exec').check(plan.directory, limits)
+  t.like(result, { exitCode: 0, output: 'well\n' })
 })
 
 withContainerd(

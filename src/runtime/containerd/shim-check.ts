@@ -1,5 +1,5 @@
 /** Runs a task's health check through its shim, with the rules of `health/run-check.ts`. */
-import { readFile } from 'node:fs/promises'
+import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { deadline } from '../../base/deadline.ts'
 import { errorText } from '../../base/errors.ts'
@@ -13,6 +13,7 @@ import type { ContainerdClient } from './client.ts'
 import type { SessionComponents } from './exec-session.ts'
 import { INTERRUPTED, ShimProcess } from './shim-process.ts'
 import { SIGKILL } from '../shared/stop-process.ts'
+import { shimBundleOf } from './shim-launcher.ts'
 
 /** Every check has the same ID, which reveals one that outlived its daemon. */
 const EXEC_ID = 'health-check'
@@ -37,6 +38,7 @@ export async function checkThroughShim(
   const output = new CheckOutput()
   const start = async (): Promise<void> => {
     const section = await readFile(join(files.directory, PROCESS_FILE), 'utf8')
+    await removeStalePidFile(files)
     // The death of either daemon must not count against the task, so clean up and try again.
     if ((await tolerating(INTERRUPTED, shim.start(section, STREAMS))) === undefined) {
       if (await shim.isRunning()) {
@@ -46,6 +48,7 @@ export async function checkThroughShim(
       }
       await sweep()
       await shim.delete()
+      await removeStalePidFile(files)
       await shim.start(section, STREAMS)
     }
     output.collect([shim.stdout, shim.stderr].filter((stream) => stream !== undefined))
@@ -70,4 +73,10 @@ export async function checkThroughShim(
   const result = await superviseCheck(clock, { exited, output, kill }, { ...options, sweep })
   if (result.hasExited()) await shim.delete().catch(components.onError)
   return result
+}
+
+/** If runc is killed during a start, it leaves this file behind and refuses the next start. */
+async function removeStalePidFile({ directory }: TaskFiles): Promise<void> {
+  const bundle = await shimBundleOf(directory)
+  if (bundle) await rm(join(bundle, `.${EXEC_ID}.pid`), { force: true })
 }
