@@ -157,7 +157,8 @@ test('the entries of a worker whose clock shows 1970 get the right times', async
     `kind=daemon-started&node=${swarm.node(1).options.name}`,
   )
   t.true(Date.parse(entry?.Time ?? '') >= startedMs - 1_000, entry?.Time)
-  t.regex((await skein(swarm.node(1), 'timeline')).stdout, /1970-.*\? .*daemon-started/)
+  // The worker itself knows only its time floor, and marks the time as uncertain.
+  t.regex((await skein(swarm.node(1), 'timeline')).stdout, /^2\d{3}-.*\? .*daemon-started/m)
 })
 
 const previous = earlierRelease('0.3.0')
