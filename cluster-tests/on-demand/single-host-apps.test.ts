@@ -263,3 +263,16 @@ upgradeTest('a project that 0.4.0 deployed is restarted and moved only on reques
   t.is(new Set((await placement()).values()).size, 1)
   t.is(await skeinOk(manager, 'exec', 'old_gate.1', 'cat', '/state/app.ini'), 'a = 1')
 })
+
+upgradeTest('a 0.4.0 manager gets nothing of a project with a shared stack', async (t) => {
+  if ('need' in oldRelease) return
+  using hosts = new TestHosts('solo', SUBNET, 1)
+  await using swarm = new HostSwarm(hosts, 1, [{ program: oldRelease }])
+  await swarm.start()
+  await swarm.form(1)
+  await swarm.loadImage()
+  const services = { vpn: { image: IMAGE }, app: { image: IMAGE, network_mode: 'service:vpn' } }
+  const deployment = deployer(swarm, t.log)('new', JSON.stringify({ services }))
+  await t.throwsAsync(deployment, { message: /skein\.network-of.*0\.5\.0/ })
+  t.is(await skeinOk(swarm.node(0), 'service', 'ls', '--quiet'), '')
+})

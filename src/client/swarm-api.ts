@@ -9,6 +9,7 @@ import {
   PRIVILEGED_LABEL,
 } from '../store/specs/device-options.ts'
 import { SCHEDULE_LABEL } from '../store/specs/job-schedule.ts'
+import { NETWORK_OWNER_LABEL } from '../store/specs/single-host.ts'
 import { KERNEL_LABELS } from '../store/specs/kernel-options.ts'
 import { PUBLISH_LABEL } from '../store/specs/published-addresses.ts'
 import { RUNTIME_LABEL } from '../store/specs/run-options.ts'
@@ -37,6 +38,7 @@ import type { ContainerDetailsJson } from '../api/containers/container-json.ts'
 
 /** Labels that decide where a service listens, and how or when it runs, newest release first. */
 const RECENT_LABELS = [
+  { release: '0.5.0', older: /^0\.[234]\./, labels: [NETWORK_OWNER_LABEL] },
   { release: '0.4.0', older: /^0\.[23]\./, labels: KERNEL_LABELS.map(({ label }) => label) },
   {
     release: '0.3.0',
