@@ -1,6 +1,11 @@
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
 import test from 'ava'
+import { systemClock } from '../base/clock.ts'
 import { SwarmError } from '../base/errors.ts'
 import { silentLogger } from '../base/log.ts'
+import { systemRandom } from '../base/random.ts'
+import { until } from '../base/testing/until.ts'
 import { LayeredBalancer, kernelPart } from './layered-balancer.ts'
 import type {
   Backend,
@@ -10,6 +15,8 @@ import type {
   VirtualServer,
 } from './interfaces.ts'
 import { diffServers, applyChange } from './servers/server-change.ts'
+import { freePort } from './testing/conformance-peers.ts'
+import { UserspaceBalancer } from './userspace/balancer.ts'
 
 const ROUTED = {
   taskId: 'a',
@@ -173,4 +180,39 @@ test('each driver receives only its part of a change', async (t) => {
   userspace.failures = []
   t.deepEqual(await layered.change({ set: [], removed: ['s/tcp'] }), [])
   t.deepEqual([ids(userspace), ids(kernel)], [['o'], ['o']])
+})
+
+test('userspace does not forward datagrams from before the kernel took over', async (t) => {
+  const port = await freePort()
+  using sockets = new DisposableStack()
+  const open = () => sockets.adopt(createSocket('udp4'), (socket) => socket.close())
+  const [replica, client] = [open(), open()]
+  const received: string[] = []
+  replica.on('message', (datagram) => received.push(String(datagram)))
+  await once(replica.bind(0, '127.0.0.1'), 'listening')
+  client.connect(port, '127.0.0.1')
+  await once(client, 'connect')
+
+  const kernel = new RecordingBalancer('nftables')
+  kernel.change = () => {
+    // This is more than Node reads in one turn of its event loop.
+    for (let count = 0; count < 100; count++) client.send('early')
+    return Promise.resolve([])
+  }
+  const components = { clock: systemClock, random: systemRandom, log: silentLogger }
+  const dialer = { dial: () => Promise.reject(new Error('unreachable')) }
+  const userspace = UserspaceBalancer.create({ ...components, dialer })
+  // The kernel gets only ports on other addresses, but this one should stay on loopback.
+  const change = userspace.change.bind(userspace)
+  userspace.change = ({ set, removed }) =>
+    change({ set: set.map((each) => ({ ...each, address: '127.0.0.1' })), removed })
+  const layered = new LayeredBalancer({ kernel, userspace, log: silentLogger })
+  t.teardown(() => layered.close())
+  const backends = [serving(ROUTED), serving({ ...LOOPBACK, port: replica.address().port })]
+  t.deepEqual(await layered.apply([server(backends, { protocol: 'udp', port })]), [])
+  await until('a later datagram', () => {
+    client.send('late')
+    return received.includes('late')
+  })
+  t.false(received.includes('early'))
 })

@@ -10,8 +10,8 @@
  * - A port that userspace could not open belongs to another program, so the kernel must not
  *   intercept it.
  * - Neither driver gets the resolver's port, because all containers would lose their DNS.
- * - Userspace has no sessions on a UDP port while the kernel takes it over. A reply from such a
- *   session would tie its client to userspace again (`nftables/stray-flows.ts`).
+ * - Userspace forwards no datagram that arrives while the kernel takes over a UDP port. The reply
+ *   would tie its client to userspace again (`nftables/stray-flows.ts`).
  * - A kernel failure is reported only if userspace cannot take over.
  */
 import { errorText, isSwarmError } from '../base/errors.ts'
@@ -81,8 +81,7 @@ export class LayeredBalancer implements LoadBalancer {
     for (const id of failed.symmetricDifference(this.#failed)) changedIds.add(id)
     this.#failed = failed
     const kernelFailures = await this.#changeKernel(changedIds)
-    const moved = moving.difference(failed)
-    if (moved.size > 0) await this.#changeUserspace(moved)
+    failures.push(...(await this.#reopen(moving.difference(failed))))
     const isInUserspace = ({ id }: BalancerFailure): boolean => this.#inUserspace.has(id)
     this.#logMaskedFailures(kernelFailures.filter((failure) => isInUserspace(failure)))
     return [...failures, ...kernelFailures.filter((failure) => !isInUserspace(failure))]
@@ -109,6 +108,13 @@ export class LayeredBalancer implements LoadBalancer {
     })
     const change = applyUpdates(this.#inUserspace, updates)
     return this.#components.userspace.change(change)
+  }
+
+  /** Gives reserved ports their backends. Closing them first discards the unread datagrams. */
+  async #reopen(ids: ReadonlySet<string>): Promise<readonly BalancerFailure[]> {
+    if (ids.size === 0) return []
+    await this.#components.userspace.change({ set: [], removed: [...ids] })
+    return (await this.#changeUserspace(ids)).filter(({ id }) => ids.has(id))
   }
 
   /** If the whole kernel driver fails, the failure is reported for each of its servers. */
