@@ -13,12 +13,12 @@ async function start(t: ExecutionContext) {
   const world = new TestRepository(t)
   const { repository } = await world.openOn('a')
   await repository.create()
-  await world.upload(repository, 7)
+  const id = await world.upload(repository, 7)
   const scratch = join(world.directory, 'scratch')
   const request = { sampleMebibytes: 8, usesCache: false, packs: [], scratch }
   const check = (more: Partial<CheckRequest> = {}) =>
     checkRepository(repository, { ...request, ...more })
-  return { world, scratch, check }
+  return { world, repository, id, scratch, check }
 }
 
 /** Flips one bit, so a second call repairs the file. */
@@ -40,6 +40,24 @@ test('a check reads data back, and reports a corrupt file until it is repaired',
   flipBit(pack)
   t.like(await check({ packs }), { sequence: 7, damage: undefined })
   t.false(existsSync(scratch))
+})
+
+test('a repaired repository works again, although the node has cached its damage', async (t) => {
+  const { world, repository, id, check } = await start(t)
+  const trees = at(world.files('data'), 1)
+  const damageCache = async (): Promise<void> => {
+    rmSync(join(world.directory, 'a/cache'), { recursive: true })
+    flipBit(trees)
+    t.false((await repository.restic.run(['ls', '--no-lock', id])).isOk)
+    flipBit(trees)
+  }
+  await damageCache()
+  t.like(await check({ packs: [basename(trees)] }), { damage: undefined })
+  t.like(await check({ usesCache: true }), { damage: undefined })
+  await damageCache()
+  await repository.extract(id, 'db', join(world.directory, 'out'))
+  const read = (name: string): Buffer => readFileSync(join(world.directory, name))
+  t.true(read('out/db').equals(read('db')))
 })
 
 test("a check finds damage that the node's cache would hide", async (t) => {

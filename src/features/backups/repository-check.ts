@@ -91,7 +91,7 @@ async function rereadPacks(restic: Restic, ids: readonly string[]): Promise<Dama
   const packs = [...new Set(ids)].filter((id) => existing.has(id)).slice(0, PACKS_MAX)
   for (const [position, id] of packs.entries()) {
     const options = { timeoutMs: CHECK_TIMEOUT_MS, discardsOutput: true }
-    const result = await restic.run(['cat', 'pack', '--no-lock', id], options)
+    const result = await restic.run(['cat', 'pack', '--no-lock', '--no-cache', id], options)
     if (/hash of data does not match|invalid data returned/.test(result.errors))
       return { damage: `the data file ${id} is corrupt`, packs: packs.slice(position) }
     if (!result.isOk) throw restic.failure(result)

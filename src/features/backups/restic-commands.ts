@@ -1,16 +1,20 @@
 /** Runs restic's commands on one repository, with time limits and a cache that may be damaged. */
 import { glob, mkdir, rm } from 'node:fs/promises'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { deadline } from '../../base/deadline.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, ignoreErrno } from '../../base/errors.ts'
+import { hashFile } from '../../host/files/file-hash.ts'
 import { canRenameHost, failureText, resticVersion, runRestic } from './restic.ts'
 import type { ResticContext, ResticOptions, ResticResult } from './restic.ts'
 import type { ReadWriteLock } from '../../base/read-write-lock.ts'
 
 /** The default limit for a restic that hangs. */
 const QUERY_TIMEOUT_MS = 10 * 60_000
-/** Older releases of restic never replace such a file if they read it from their cache. */
-const DAMAGED = /load <(snapshot|index)\/\w+>: invalid data returned/
+/** Older releases of restic never replace a damaged file if they read it from their cache. */
+const DAMAGED_METADATA = /load <(?:snapshot|index)\/\w+>: invalid data returned/
+/** This can be a directory listing, which is cached, or a file's content, which is not. */
+const DAMAGED_BLOB = /ciphertext verification failed/
+const CACHED_FILES = `*/{snapshots,index,data}/*/${'[0-9a-f]'.repeat(64)}`
 
 export interface ResticComponents extends ResticContext {
   readonly cacheDirectory: string
@@ -55,10 +59,11 @@ export class Restic {
     const hostname = this.canRename ? more.hostname : undefined
     const options = { directory: '/', ...more, signal: limit.signal, cacheDirectory, hostname }
     const result = await runRestic(this.#components, args, options)
-    const [, kind] = DAMAGED.exec(result.errors) ?? []
-    if (kind === undefined) return result
-    for await (const file of glob(`*/${kind}*/*/*`, { cwd: cacheDirectory }))
-      await rm(join(cacheDirectory, file), { force: true })
+    const isMetadata = DAMAGED_METADATA.test(result.errors)
+    if (!isMetadata && !DAMAGED_BLOB.test(result.errors)) return result
+    const hasRemoved = await removeDamagedFiles(cacheDirectory)
+    // Another command may have removed the damaged metadata already.
+    if (!hasRemoved && !isMetadata) return result
     // A listing succeeds, but leaves out the snapshots that it cannot read.
     const isComplete = result.isOk && args[0] !== 'snapshots'
     return isComplete ? result : await runRestic(this.#components, args, options)
@@ -78,4 +83,16 @@ export class Restic {
   async list(kind: 'locks' | 'index' | 'packs'): Promise<string[]> {
     return this.output(await this.run(['list', kind, '--no-lock'])).match(/^[\da-f]{64}$/gm) ?? []
   }
+}
+
+/** Each file is named after its digest. Returns whether any was removed. */
+async function removeDamagedFiles(cacheDirectory: string): Promise<boolean> {
+  let hasRemoved = false
+  for await (const file of glob(CACHED_FILES, { cwd: cacheDirectory })) {
+    const path = join(cacheDirectory, file)
+    if ((await hashFile(path).catch(ignoreErrno('ENOENT'))) === basename(path)) continue
+    await rm(path, { force: true })
+    hasRemoved = true
+  }
+  return hasRemoved
 }
