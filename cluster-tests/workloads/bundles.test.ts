@@ -11,6 +11,8 @@ import { manager, runInProcess } from '../../src/cli/testing/skein.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 import type { ServiceJson } from '../../src/api/services/service-json.ts'
 import type { SecretOrConfigJson } from '../../src/api/secrets/secret-json.ts'
+import type { StackHistoryJson } from '../../src/api/stacks/deployment-json.ts'
+import { hasEnded } from '../../src/stack/recorded-deployment.ts'
 
 const test = ava.serial
 
@@ -62,8 +64,22 @@ const trust = (line: string): Promise<string> =>
   succeed({ socket: office.socketPath }, `trust ${line}`)
 const create = (line: string): Promise<string> =>
   succeed(laptop, `bundle create -c @stack.yml -o ${line}`)
-const apply = (line: string): Promise<string> =>
-  succeed(site, `bundle apply -d -e SITE=north ${line}`)
+
+/** A detached command returns early if it has to wait for the previous deployment or its job. */
+async function untilDeployed(): Promise<void> {
+  for (const stack of ['shop', 'kiosk']) {
+    await until(`the deployments of ${stack} to end`, async () => {
+      const history = await api(site.socket, 'GET', `/skein/stacks/${stack}/deployments`)
+      return (history as StackHistoryJson).Deployments.every(hasEnded)
+    })
+  }
+}
+
+async function apply(line: string): Promise<string> {
+  const text = await succeed(site, `bundle apply -d -e SITE=north ${line}`)
+  await untilDeployed()
+  return text
+}
 
 async function createVersion(version: number, options: string): Promise<void> {
   writeFileSync(path('page.txt'), `page ${version}`)
@@ -182,10 +198,8 @@ test('a site that requires signatures accepts the images, and a second apply cha
   t.is((await attempt(site, `${line} --dry-run`)).exitCode, 10)
   t.deepEqual(await state(), empty)
   t.regex(await succeed(site, `${line} -d`), /Create service shop_web.*Creating service shop_web/s)
-  await until(
-    'the job to complete',
-    async () => (await swarm.tasks(site))[0]?.Status.State === 'complete',
-  )
+  await untilDeployed()
+  t.is((await swarm.tasks(site))[0]?.Status.State, 'complete')
   const { Spec } = (await api(site.socket, 'GET', '/services/shop_web')) as ServiceJson
   t.deepEqual(Spec.TaskTemplate.ContainerSpec.Env, ['SITE=north'])
 
