@@ -141,8 +141,12 @@ test('a task from before the policy keeps restarting on its node, but cannot mov
   await dockerOk(manager, 'node', 'update', '--availability', 'active', 'n1')
   await dockerOk(manager, 'node', 'update', '--availability', 'drain', 'n2')
   t.regex(await untilRejected('old'), /rule "root-user".*the image's default user/)
-  const reports = await Promise.all([skein(manager, 'explain', 'old'), skein(manager, 'status')])
-  for (const { stdout } of reports) t.regex(stdout, /root-user/)
+  // The worker may report its own restarts only now, so that they are briefly the latest.
+  for (const command of [['explain', 'old'], ['status']]) {
+    await until(`${command[0]} to name the rule`, async () => {
+      return (await skein(manager, ...command)).stdout.includes('root-user')
+    })
+  }
 
   await dockerOk(manager, 'node', 'update', '--availability', 'active', 'n2')
   await dockerOk(manager, 'node', 'update', '--availability', 'pause', 'n1')
