@@ -60,6 +60,17 @@ test('a repaired repository works again, although the node has cached its damage
   t.true(read('out/db').equals(read('db')))
 })
 
+test('a prune that fails because of damage is reported', async (t) => {
+  const { world, repository } = await start(t)
+  const trees = at(world.files('data'), 1)
+  const expired = await world.upload(repository, 8)
+  rmSync(join(world.directory, 'a/cache'), { recursive: true })
+  flipBit(trees)
+  await t.throwsAsync(repository.maybeForget([expired], { prunes: true }), {
+    code: 'RUNTIME_FAILED',
+  })
+})
+
 test("a check finds damage that the node's cache would hide", async (t) => {
   const { world, check } = await start(t)
   for (const kind of ['index', 'snapshots'] as const) {

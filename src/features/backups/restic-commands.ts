@@ -64,6 +64,8 @@ export class Restic {
     const hasRemoved = await removeDamagedFiles(cacheDirectory)
     // Another command may have removed the damaged metadata already.
     if (!hasRemoved && !isMetadata) return result
+    // With its snapshots gone, a second run would succeed without pruning.
+    if (args[0] === 'forget') return result
     // A listing succeeds, but leaves out the snapshots that it cannot read.
     const isComplete = result.isOk && args[0] !== 'snapshots'
     return isComplete ? result : await runRestic(this.#components, args, options)
