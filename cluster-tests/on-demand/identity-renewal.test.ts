@@ -126,9 +126,11 @@ identityTest('a short-lived certificate is renewed, and its expiry is reported',
   hosts.setLink(1, 'down')
   await until('the problem', async () => /\/web has expired/.test(await status()))
   // The certificate may expire before the worker notices that the link is down.
-  await until('its cause', async () =>
-    /\/web has expired: .*no manager is reachable/.test((await skein(worker, 'info')).stderr),
-  )
+  await until('its cause', async () => {
+    const { stderr } = await skein(worker, 'info')
+    if (/\/web has expired: .*no manager is reachable/.test(stderr)) return true
+    throw new Error(stderr)
+  })
   hosts.setLink(1, 'up')
   await until('a renewal', async () => !(await status()).includes('/web'), 60_000)
 })

@@ -142,8 +142,9 @@ export class Credential {
   /** Adopts the replica's bundle, and starts a renewal if one is due. */
   refresh(): void {
     this.#adoptBundle()
-    this.#loop.restart(0)
+    // In the other order, a renewal that becomes due in between would get neither.
     this.#scheduleRefresh()
+    this.#loop.restart(0)
   }
 
   #adoptBundle(): void {
@@ -216,7 +217,7 @@ export class Credential {
     this.#timer?.cancel()
     if (this.#receipt === undefined || this.#isDue()) return
     const leftMs = Math.ceil(this.#receipt.lifetimeMs / 2 - this.#ageMs())
-    const delayMs = Math.min(leftMs, WALL_CHECK_MS)
+    const delayMs = Math.min(Math.max(0, leftMs), WALL_CHECK_MS)
     this.#timer = this.#components.clock.after(delayMs, () => this.refresh())
   }
 

@@ -51,6 +51,8 @@ class Node {
   stored: Svid | undefined
   isDiskFull = false
   wallOffsetMs = 0
+  /** This many readings of the monotonic clock are a millisecond behind. */
+  earlyReadings = 0
   /** How far the managers' time is behind, and whether they know that. */
   managerTime = { lagMs: 0, isExpiryGuessed: false }
   requests = 0
@@ -60,7 +62,7 @@ class Node {
     const credential = await Credential.open(
       {
         clock: {
-          monotonicMs: () => clock.monotonicMs(),
+          monotonicMs: () => clock.monotonicMs() - Number(this.earlyReadings-- > 0),
           wallMs: () => clock.wallMs() + this.wallOffsetMs,
           after: (delayMs, callback) => clock.after(delayMs, callback),
         },
@@ -145,6 +147,18 @@ test('a certificate and its key are renewed at half the lifetime, although the c
   await node.change(credential, 1)
   t.notDeepEqual(credential.svid?.privateKey, before?.privateKey)
   t.is(node.stored, credential.svid)
+})
+
+test('a certificate is renewed although its timer fires a moment early', async (t) => {
+  for (const earlyReadings of [1, 2]) {
+    const node = new Node()
+    const credential = await node.issued(t)
+    await node.clock.advance(HOUR_MS - 1)
+    node.earlyReadings = earlyReadings
+    await node.clock.advance(10)
+    t.is(node.requests, 2)
+    await credential.close()
+  }
 })
 
 test('a wall clock that jumps ahead brings the renewal forward, but not into a loop', async (t) => {
