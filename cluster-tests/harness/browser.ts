@@ -2,11 +2,13 @@
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import axe from 'axe-core'
-import { chromium, type Browser, type BrowserContextOptions, type Page } from 'playwright-core'
+import { chromium, type Browser, type BrowserContextOptions } from 'playwright-core'
+import type { Page, Request } from 'playwright-core'
 import { SKEIN, SLOWDOWN_FACTOR, type Daemon } from '../../scripts/daemon-process.ts'
 
 /** Only a failing test waits this long. */
 const TIMEOUT_MS = 90_000 * SLOWDOWN_FACTOR
+const NETWORK_CHANGED = 'net::ERR_NETWORK_CHANGED'
 
 export const DESKTOP = { viewport: { width: 1360, height: 850 } } as const
 export const PHONE = {
@@ -86,8 +88,7 @@ export class TestBrowser {
   /** Follows a link with a key or a token in a new profile, and waits for the swarm's state. */
   async open(link: string, options: BrowserContextOptions = {}): Promise<Tab> {
     const tab = await this.newTab(options)
-    await tab.page.goto(link)
-    await tab.page.locator('.page').first().waitFor()
+    await tab.goto(link)
     return tab
   }
 
@@ -132,10 +133,30 @@ export class Tab {
     })
   }
 
-  /** Loads a path of the same dashboard, and waits until its view is shown. */
+  /** Loads a link, or a path of the same dashboard, and waits until its view is shown. */
   async goto(path: string): Promise<void> {
-    await this.page.goto(new URL(path, this.page.url()).href)
+    const { href } = new URL(path, this.page.url())
+    while (!(await this.#load(href))) await this.page.goto('about:blank')
     await this.page.locator('.page').first().waitFor()
+  }
+
+  /** Returns false if Chromium cancelled the load, as it does when a daemon adds an interface. */
+  async #load(url: string): Promise<boolean> {
+    let isCancelled = false
+    const onFailure = (request: Request): void => {
+      const isData = request.resourceType() === 'fetch'
+      isCancelled ||= !isData && request.failure()?.errorText === NETWORK_CHANGED
+    }
+    this.page.on('requestfailed', onFailure)
+    try {
+      await this.page.goto(url)
+      return !isCancelled
+    } catch (error) {
+      if (String(error).includes(NETWORK_CHANGED)) return false
+      throw error
+    } finally {
+      this.page.off('requestfailed', onFailure)
+    }
   }
 
   /** Returns all data that the page has received so far, to search it for secrets. */
