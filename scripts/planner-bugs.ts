@@ -92,8 +92,11 @@ function editOnLoad({ path, find, replacement }: SourceEdit): void {
 async function search(name: string): Promise<void> {
   const { anyScenario } = await import('../src/control/testing/world/scenario.ts')
   const { SEARCH, invariantsHold } = await import('../src/control/testing/world/search.ts')
-  const result = await fc.check(invariantsHold(anyScenario), { ...SEARCH, endOnFailure: true })
-  const { errorInstance: error, numRuns } = result
+  let [error, numRuns]: [unknown, number] = [undefined, 0]
+  const property = invariantsHold(anyScenario, () => void numRuns++)
+  await fc.assert(property, { ...SEARCH, endOnFailure: true }).catch((failure: Error) => {
+    error = failure.cause ?? failure
+  })
   if (error instanceof Error)
     process.stdout.write(`${name}: detected in world ${numRuns}: ${error.message.split('\n')[0]}\n`)
   else {

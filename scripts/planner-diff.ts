@@ -13,6 +13,7 @@ import {
   anyOlderScenario,
   anyScenario,
   runScenario,
+  type Scenario,
 } from '../src/control/testing/world/scenario.ts'
 import { SEARCH } from '../src/control/testing/world/search.ts'
 import { isRecord } from '../src/store/plain-value.ts'
@@ -38,7 +39,10 @@ const { values, positionals } = parseCommandLine(USAGE, {
 const [commit = exitWithUsage(USAGE, 'name the commit to compare with')] = positionals
 const OtherPlanner = await loadPlanner(commit)
 const search = { ...SEARCH, numRuns: Number(values.worlds ?? SEARCH.numRuns) }
-const [latest, older] = [fc.sample(anyScenario, search), fc.sample(anyOlderScenario, search)]
+const [latest, older] = [
+  await fc.sample<Scenario>(anyScenario, search),
+  await fc.sample<Scenario>(anyOlderScenario, search),
+]
 const totals = { passes: 0, differences: 0, failures: 0 }
 
 for (const [number, scenario] of latest.entries()) {

@@ -12,8 +12,8 @@ const ROOT = join(import.meta.dirname, '..')
 
 /** The builder that stands for a container. Any other is a destination for `ssh`. */
 export const DOCKER = 'docker'
-/** It has npm and a C toolchain. */
-const IMAGE = 'node:24'
+/** Debian 12 with npm and a C toolchain. */
+const IMAGE = 'node:26-bookworm'
 
 interface RemoteBuild {
   readonly builder: string

@@ -28,7 +28,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v6
         with:
-          node-version: 24
+          node-version: 26
           package-manager-cache: false
       - run: git config --global --add safe.directory "$PWD" && .ci/release "$GITHUB_REF_NAME"
         env:

@@ -61,7 +61,7 @@ mkdir "$cache/work"
 
 . cluster-tests/container/npm.sh
 
-# Build a Debian image to use with Node 24 in place of `node:24`, so that no registry is needed.
+# Build a Debian image to use with Node 26 in place of `node:26`, so that no registry is needed.
 if [ ! -f "$cache/debian.tar" ]; then
   echo 'building the image'
   root=$cache/work/root

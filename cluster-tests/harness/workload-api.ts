@@ -24,6 +24,6 @@ export async function fetchIdentity(task: TaskJson): Promise<FetchedSvid> {
 /** Loads an image with this machine's Node, under the name that the mutual TLS example uses. */
 export async function loadNodeImage(daemon: Daemon, directory: string): Promise<void> {
   const output = join(directory, 'node.tar')
-  await makeDemoImage({ output, tag: 'node:24-slim', from: 'node' })
+  await makeDemoImage({ output, tag: 'node:26-slim', from: 'node' })
   await skeinOk(daemon, 'image', 'load', '--input', output)
 }

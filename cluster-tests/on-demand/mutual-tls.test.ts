@@ -18,7 +18,7 @@ guideTest('the mutual TLS guide works as typed', async (t) => {
   await cluster.follow(GUIDE, 'Before you begin')
   copyFileSync(join(ROOT, 'examples/mutual-tls/api.mjs'), join(cluster.home(LAPTOP), 'api.mjs'))
   cluster.hub.publishLayer('traefik:v3.7', traefikImage())
-  cluster.hub.publishLayer('node:24-slim', runtimeImage('node'))
+  cluster.hub.publishLayer('node:26-slim', runtimeImage('node'))
   for (const step of ['1.', '2.', '3.']) await cluster.follow(GUIDE, step)
   const pids = cluster.containerPids()
   await cluster.follow(GUIDE, '4.')

@@ -129,7 +129,7 @@ for (const [index, [name, need, flags]] of (
     async (t) => {
       // The example opens its port, and so counts as running, only once it has a certificate.
       const server = ['-p', `${8443 + index}:8443`, '--config', 'source=api,target=/api.mjs']
-      const program = ['--entrypoint', 'node', 'node:24-slim', '/api.mjs']
+      const program = ['--entrypoint', 'node', 'node:26-slim', '/api.mjs']
       const task = await deploy(
         name,
         ...flags,

@@ -4,14 +4,8 @@
  */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { API, ModifierFlags, SignatureKind, SymbolFlags, TypeFlags } from 'typescript/unstable/sync'
-import type {
-  Checker,
-  NodeHandle,
-  Project,
-  Symbol as TypeSymbol,
-  Type,
-} from 'typescript/unstable/sync'
+import { API, ModifierFlags, SignatureKind, SymbolFlags, TypeFlags } from 'typescript/sync'
+import type { Checker, NodeHandle, Project, Symbol as TypeSymbol, Type } from 'typescript/sync'
 import { ROOT } from '../../scripts/daemon-process.ts'
 
 export interface RaftSurface {
@@ -40,7 +34,7 @@ export function describeRaft(
   writeFileSync(config, JSON.stringify(settings))
   const compiler = new API({ cwd: root })
   try {
-    const project = compiler.updateSnapshot({ openProjects: [config] }).getProject(config)
+    const project = compiler.createSnapshot({ openProjects: [config] }).getProject(config)
     if (project === undefined) throw new Error(`TypeScript could not open ${config}`)
     const all = [...entryPoints].flatMap(([name, file]) => listExports(project, name, file))
     const symbols = all.filter(({ entry }) => baseline?.includes(entry) ?? true)

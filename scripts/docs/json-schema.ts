@@ -6,7 +6,7 @@ import {
   type Checker,
   type Symbol as Member,
   type Type,
-} from 'typescript/unstable/sync'
+} from 'typescript/sync'
 
 export interface Schema {
   readonly $ref?: string
@@ -84,7 +84,7 @@ export class SchemaBuilder {
   }
 
   typeOf(member: Member): Type {
-    return this.#checker.getTypeOfSymbol(member) ?? assert.fail(`${member.name} has no type`)
+    return this.#checker.getTypeOfSymbol(member)
   }
 
   describe(member: Member): Pick<Schema, 'description'> {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { API, type Checker, type Symbol as Member } from 'typescript/unstable/sync'
+import { API, type Checker, type Symbol as Member } from 'typescript/sync'
 import manifest from '../../package.json' with { type: 'json' }
 import { REFERENCE_PREFIX, SchemaBuilder, type Schema } from './json-schema.ts'
 
@@ -52,7 +52,7 @@ export function buildOpenApi(root: string): OpenApi {
   const compiler = new API({ cwd: root })
   try {
     const openProjects = [join(root, 'tsconfig.source.json')]
-    const { checker } = compiler.updateSnapshot({ openProjects }).getProjects()[0] ?? assert.fail()
+    const { checker } = compiler.createSnapshot({ openProjects }).getProjects()[0] ?? assert.fail()
     const file = join(root, 'src/http/skein-routes.ts')
     const position = readFileSync(file, 'utf8').indexOf('SkeinRoutes {')
     const routes = checker.getTypeAtPosition(file, position) ?? assert.fail(`${file} has no routes`)

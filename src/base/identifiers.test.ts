@@ -3,9 +3,9 @@ import * as fc from 'fast-check'
 import { base36, newIdentifier, newIdentifiers } from './identifiers.ts'
 import { seededRandom, systemRandom } from './random.ts'
 
-test('bytes are formatted as a padded base-36 number', (t) => {
+test('bytes are formatted as a padded base-36 number', async (t) => {
   const byte = fc.oneof(fc.constantFrom(0, 255), fc.nat(255))
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(byte, { maxLength: 32, size: 'max' }), fc.nat(50), (bytes, padding) => {
       const value = bytes.reduce((sum, next) => sum * 256n + BigInt(next), 0n)
       const digits = padding + 1

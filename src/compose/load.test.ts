@@ -371,9 +371,9 @@ test('options that docker stack does not support are still applied to the servic
   t.deepEqual(spec.Mode, { Replicated: { Replicas: 3 } })
 })
 
-test('quoting a command word by word and splitting it again returns the same words', (t) => {
+test('quoting a command word by word and splitting it again returns the same words', async (t) => {
   const quoted = (word: string): string => `"${word.replaceAll(/["\\]/g, '\\$&')}"`
-  assert(
+  await assert(
     property(array(string()), (words) => {
       t.deepEqual(shellWords(words.map(quoted).join(' ')), words)
     }),

@@ -8,10 +8,10 @@ function partOf(token: string): PatternPart {
   return token === '**/' ? { ...wildcardPart('*'), endsWith: '/' } : wildcardPart(token, '/')
 }
 
-test('a pattern matches the same prefixes as the equivalent regular expression', (t) => {
+test('a pattern matches the same prefixes as the equivalent regular expression', async (t) => {
   const pattern = fc.array(fc.constantFrom('a', 'b', '/', '*', '?', '**/'), { maxLength: 6 })
   const text = fc.array(fc.constantFrom('a', 'b', '/'), { maxLength: 10 })
-  fc.assert(
+  await fc.assert(
     fc.property(pattern, text, (tokens, characters) => {
       const oracle = new RegExp(`^${tokens.map((token) => SOURCES[token] ?? token).join('')}$`)
       const expected = [...characters.keys(), characters.length].filter((end) =>

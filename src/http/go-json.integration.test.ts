@@ -29,7 +29,7 @@ test('field names are case-insensitive in every schema, and map keys are preserv
     .filter((exported) => exported instanceof z.ZodObject)
   t.true(schemas.length >= 8)
   for (const schema of schemas) {
-    fc.assert(
+    await fc.assert(
       fc.property(spellings(schema), ({ plain, written }) => {
         t.deepEqual(readAsGo(schema, written), plain)
         t.deepEqual(decodeOrRefuse(schema, written), decodeOrRefuse(schema, plain))

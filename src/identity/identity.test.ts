@@ -99,8 +99,8 @@ test('a key file of the wrong length is reported as corrupt instead of being rep
   await t.throwsAsync(loadOrCreateNodeKey({ path }, systemRandom), { code: 'STORAGE_CORRUPT' })
 })
 
-test('any join token survives formatting and parsing', (t) => {
-  fc.assert(
+test('any join token survives formatting and parsing', async (t) => {
+  await fc.assert(
     fc.property(bytes32, fc.integer({ min: 0, max: 0xffffffff }), (publicKey, seed) => {
       const secret = newJoinSecret(seededRandom(seed))
       const token = formatJoinToken(publicKey, secret)
@@ -110,8 +110,8 @@ test('any join token survives formatting and parsing', (t) => {
   )
 })
 
-test('invalid tokens are rejected, and the error never contains the secret', (t) => {
-  fc.assert(
+test('invalid tokens are rejected, and the error never contains the secret', async (t) => {
+  await fc.assert(
     fc.property(fc.string(), (text) => {
       t.is(
         errorCodeOf(() => parseJoinToken(text)),
@@ -139,7 +139,7 @@ test('invalid tokens are rejected, and the error never contains the secret', (t)
   t.deepEqual(parseJoinToken(`  ${validToken}\n`), parseJoinToken(validToken))
 })
 
-test('a certificate identifies its peer and verifies only with its own root key', (t) => {
+test('a certificate identifies its peer and verifies only with its own root key', async (t) => {
   const root = newClusterRoot(systemRandom)
   const certificate = { peerId: nodeKey(systemRandom.bytes(32)).peerId, role: 'manager', serial: 9 }
   const ciphertext = issueCertificate(root, { ...certificate, role: 'manager' })
@@ -149,7 +149,7 @@ test('a certificate identifies its peer and verifies only with its own root key'
     errorCodeOf(() => verifyCertificate(other.publicKey, ciphertext)),
     'UNAUTHENTICATED',
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat(ciphertext.length - 1), fc.integer({ min: 1, max: 255 }), (at, flip) => {
       const changed = Uint8Array.from(ciphertext, (byte, index) =>
         index === at ? byte ^ flip : byte,
@@ -259,9 +259,9 @@ test('a full list evicts the oldest used one-time secret, but never an unused on
   t.true(isUsedBy(list, 's9', 'p'))
 })
 
-test('sealed data decrypts only with the same key and purpose, and tampering is detected', (t) => {
+test('sealed data decrypts only with the same key and purpose, and tampering is detected', async (t) => {
   const key = newDataKey(systemRandom)
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), fc.string(), fc.nat(), (plain, purpose, n) => {
       const ciphertext = seal(components, key, purpose, plain)
       t.deepEqual(unseal(key, purpose, ciphertext), plain)
@@ -312,7 +312,7 @@ test('cluster secrets without one-time tokens can be decrypted, and malformed on
   }
 })
 
-test('data sealed for a node decrypts only on that node, for the same purpose and unmodified', (t) => {
+test('data sealed for a node decrypts only on that node, for the same purpose and unmodified', async (t) => {
   const [recipientSeed, other] = [systemRandom.bytes(32), systemRandom.bytes(32)]
   const { peerId, publicKey } = nodeKey(recipientSeed)
   t.deepEqual(publicKeyOf(peerId), publicKey)
@@ -320,7 +320,7 @@ test('data sealed for a node decrypts only on that node, for the same purpose an
     errorCodeOf(() => publicKeyOf('12D3KooW0')),
     'INVALID_ARGUMENT',
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 100 }), fc.nat(), (plain, position) => {
       const ciphertext = sealForNode(components, peerId, 'a', plain)
       t.deepEqual(unsealForNode(recipientSeed, 'a', ciphertext), plain)
@@ -340,10 +340,10 @@ test('data sealed for a node decrypts only on that node, for the same purpose an
   )
 })
 
-test('one sealer encrypts for many nodes, and none of them can read the messages for another', (t) => {
+test('one sealer encrypts for many nodes, and none of them can read the messages for another', async (t) => {
   const sealer = new NodeSealer(components)
   const other = nodeKey(systemRandom.bytes(32))
-  fc.assert(
+  await fc.assert(
     fc.property(bytes32, bytes32, (seed, plain) => {
       const { peerId } = nodeKey(seed)
       const [first, second] = [sealer.seal(peerId, 'a', plain), sealer.seal(peerId, 'a', plain)]

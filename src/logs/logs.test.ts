@@ -411,7 +411,7 @@ test('a merge blocks its sources while it is not being read', async (t) => {
 
 test.serial('a merge orders batches as if it took one record at a time', async (t) => {
   const logs = fc.array(fc.array(fc.array(fc.nat(9), { size: 'medium' })), { maxLength: 6 })
-  const property = fc.asyncProperty(logs, async (sources) => {
+  const property = fc.property(logs, async (sources) => {
     const merge = new LogMerge<string>((record) => record.charAt(0))
     const named = sources.map((batches, source) =>
       batches.map((times) => times.map((time) => `${time} from ${source}`)),

@@ -89,7 +89,7 @@ const anyHistory = fc.array(
 async function assertMatchesFullDerivation(
   createDerivation: (cluster: ChangingCluster, slices: PauseSimulator) => Derivation,
 ): Promise<void> {
-  const property = fc.asyncProperty(anyHistory, async (history) => {
+  const property = fc.property(anyHistory, async (history) => {
     const cluster = new ChangingCluster()
     const pauses = new PauseSimulator(cluster)
     const derivation = createDerivation(cluster, pauses)

@@ -8,12 +8,12 @@ const use = (requests: number, seconds: number, uncounted = 0): BranchUse => {
   return { ...UNUSED, requests, serviceMs: seconds * 1000, uncountedMs: uncounted * 1000 }
 }
 
-test('two branches never outweigh each other', (t) => {
+test('two branches never outweigh each other', async (t) => {
   const anyUse = fc
     .tuple(fc.nat(200), fc.nat(20_000), fc.nat(20_000))
     .map(([requests, counted, uncounted]) => use(requests, counted + uncounted, uncounted))
   const property = fc.property(anyUse, anyUse, (a, b) => !(outweighs(a, b) && outweighs(b, a)))
-  t.notThrows(() => fc.assert(property, { numRuns: 5_000 }))
+  await t.notThrowsAsync(fc.assert(property, { numRuns: 5_000 }))
 })
 
 test('requests decide before time, and a small lead decides nothing', (t) => {

@@ -91,11 +91,11 @@ class Oracle {
   }
 }
 
-test('transactions agree with a naive oracle', (t) => {
+test('transactions agree with a naive oracle', async (t) => {
   const modelledActions = arbitraryActions().map((actions) =>
     actions.filter((action) => ['create', 'update', 'remove', 'desireTask'].includes(action.type)),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(modelledActions, { maxLength: 12 }), (log) => {
       const replica = new Replica()
       const oracle = new Oracle()
@@ -120,7 +120,7 @@ test('transactions agree with a naive oracle', (t) => {
 
 test('the same log produces the same bytes, with or without a snapshot in between', async (t) => {
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.array(arbitraryActions(), { minLength: 1, maxLength: 12 }),
       fc.nat(),
       fc.integer({ min: 1, max: 300 }),

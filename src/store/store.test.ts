@@ -66,7 +66,7 @@ test('an entry that cannot be decoded is rejected and changes nothing', (t) => {
   t.is(replica.store.index, bad.length)
 })
 
-test('every index of tasks agrees with a scan, whenever it is first queried', (t) => {
+test('every index of tasks agrees with a scan, whenever it is first queried', async (t) => {
   const meta = { version: 1, createdVersion: 1, createdAt: AT, updatedAt: AT }
   const step = fc.record({
     operation: fc.constantFrom('put', 'put', 'remove', 'find'),
@@ -75,7 +75,7 @@ test('every index of tasks agrees with a scan, whenever it is first queried', (t
     nodeId: fc.constantFrom('', 'n'),
     slot: fc.nat(1),
   })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 60, size: 'max' }), (steps) => {
       const table = new Table(taskTable)
       const scan = (matches: (task: Task) => boolean): Task[] => table.all().filter(matches)
@@ -187,9 +187,9 @@ test('services are found by the ports that they request or hold', (t) => {
   t.deepEqual(['tcp/80', 'tcp/30000', 'udp/80'].map(users), [['a'], [], ['b']])
 })
 
-test('random bytes never crash the state machine', (t) => {
+test('random bytes never crash the state machine', async (t) => {
   const replica = new Replica()
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 60 }), (bytes) => {
       const result = replica.feed(Uint8Array.of(FIRST_FORMAT, ...bytes))
       return !result.ok && result.code === 'INVALID_ARGUMENT'
@@ -281,9 +281,9 @@ test('index and prefix lookups return matches sorted by ID', (t) => {
   t.deepEqual(ids(replica.store.find('tasks', 'nodeId', 'n1')), ['a1'])
 })
 
-test('a large table stays sorted by ID under any mix of reads and writes', (t) => {
+test('a large table stays sorted by ID under any mix of reads and writes', async (t) => {
   const step = fc.record({ id: fc.nat(400), isRemoved: fc.boolean(), isRead: fc.boolean() })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 120 }), (steps) => {
       const table = new Table<Network>({ indexes: {} })
       const buildNetwork = (id: number, index: number): Network => ({

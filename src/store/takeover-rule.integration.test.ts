@@ -87,9 +87,9 @@ function settled(options: ConstructorParameters<typeof PairWorld>[0]) {
   return world
 }
 
-test('after any faults, one task runs, and its standby can take over in time', (t) => {
+test('after any faults, one task runs, and its standby can take over in time', async (t) => {
   let mostTurns = 0
-  fc.assert(
+  await fc.assert(
     fc.property(anyOptions, anyEvents(FAULTS, 0, 1), (options, events) => {
       const world = settled(options)
       play(world, events)
@@ -108,9 +108,9 @@ test('after any faults, one task runs, and its standby can take over in time', (
   t.true(mostTurns >= 2)
 })
 
-test('healing does not restart the only task, if it has the latest turn and far more rows', (t) => {
+test('healing does not restart the only task, if it has the latest turn and far more rows', async (t) => {
   let checked = 0
-  fc.assert(
+  await fc.assert(
     fc.property(anyOptions, anyEvents(LOCAL_FAULTS, 0, 1), (options, events) => {
       const world = settled(options)
       play(world, events)
@@ -129,7 +129,7 @@ test('healing does not restart the only task, if it has the latest turn and far 
   t.true(checked > 100)
 })
 
-test('nothing that happens only to the standby makes it start, unless it has neighbours', (t) => {
+test('nothing that happens only to the standby makes it start, unless it has neighbours', async (t) => {
   const { cut: _cut, ...faults } = LOCAL_FAULTS
   const property = fc.property(anyOptions, anyEvents(faults, 1), (options, events) => {
     const world = settled(options)
@@ -137,17 +137,17 @@ test('nothing that happens only to the standby makes it start, unless it has nei
     heal(world)
     return world.machines[1].starts === 0
   })
-  t.notThrows(() => fc.assert(property, RUNS))
+  await t.notThrowsAsync(fc.assert(property, RUNS))
 })
 
-test('nothing that happens only to the standby costs a row or restarts the primary', (t) => {
+test('nothing that happens only to the standby costs a row or restarts the primary', async (t) => {
   const property = fc.property(anyOptions, anyEvents(LOCAL_FAULTS, 1), (options, events) => {
     const world = settled({ ...options, hasData: true })
     play(world, events)
     heal(world)
     return world.lostRows === 0 && world.machines[0].starts === 1
   })
-  t.notThrows(() => fc.assert(property, RUNS))
+  await t.notThrowsAsync(fc.assert(property, RUNS))
 })
 
 /** The two machines fail together, and the standby returns first. */
@@ -158,7 +158,7 @@ const SHARED_OUTAGES = {
 } as const
 
 for (const [title, [fail, recover, lagMaxMs]] of Object.entries(SHARED_OUTAGES)) {
-  test(`${title} loses no write`, (t) => {
+  test(`${title} loses no write`, async (t) => {
     const times = fc.tuple(fc.integer({ min: 5_000, max: 400_000 }), fc.nat(lagMaxMs))
     const property = fc.property(anyOptions, times, (options, [outageMs, lagMs]) => {
       const world = settled({ ...options, hasData: true })
@@ -170,7 +170,7 @@ for (const [title, [fail, recover, lagMaxMs]] of Object.entries(SHARED_OUTAGES))
       ])
       return world.turn === 0 && world.running.length === 1
     })
-    t.notThrows(() => fc.assert(property, { ...RUNS, numRuns: 200 }))
+    await t.notThrowsAsync(fc.assert(property, { ...RUNS, numRuns: 200 }))
   })
 }
 
@@ -272,9 +272,9 @@ test('a branch whose task does not start gives way after a while', (t) => {
   ])
 })
 
-test('while a fault lasts, a connected node with the newest data runs the task', (t) => {
+test('while a fault lasts, a connected node with the newest data runs the task', async (t) => {
   let checked = 0
-  fc.assert(
+  await fc.assert(
     fc.property(anyOptions, anyEvents(LOCAL_FAULTS, 0, 1), (options, events) => {
       const world = settled(options)
       play(world, events)

@@ -54,7 +54,7 @@ test.before(async () => {
   const { code, stderr } = await run('npm', [
     'install',
     ...options,
-    `${NODE_PACKAGE}@24.12.0`,
+    `${NODE_PACKAGE}@26.0.0`,
     'npm@11',
   ])
   if (code !== 0) throw new Error(stderr)

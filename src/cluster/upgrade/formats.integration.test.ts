@@ -146,7 +146,7 @@ async function applyEvent(swarm: MixedSwarm, event: Event, serial: number): Prom
 test('during any upgrade, old nodes never receive a newer format and all replicas converge', async (t) => {
   const formats = fc.array(fc.constantFrom(1, 2, NEW), { minLength: 4, maxLength: 4 })
   await fc.assert(
-    fc.asyncProperty(formats, events(4), async (initialFormats, scenario) => {
+    fc.property(formats, events(4), async (initialFormats, scenario) => {
       const swarm = await MixedSwarm.start(3, 1, initialFormats)
       for (const [serial, event] of scenario.entries()) {
         await applyEvent(swarm, event, serial)

@@ -72,13 +72,13 @@ test('every label in the table has a sample value', (t) => {
   t.deepEqual([...new Set(SERVICE_LABELS.keys()).difference(sampled)], [])
 })
 
-test('no label, partner or swarm setting weakens a data policy', (t) => {
+test('no label, partner or swarm setting weakens a data policy', async (t) => {
   const policy = (all: readonly Labels[], waitsForVolumes: boolean): DataPolicy => {
     const specs = all.map((Labels) => ({ Labels }))
     return dataPolicy(at(specs, 0), { partners: specs.slice(1), waitsForVolumes })
   }
   const groups = fc.array(someLabels, { minLength: 1, maxLength: 3 })
-  fc.assert(
+  await fc.assert(
     fc.property(groups, fc.boolean(), addition, (all, waits, { index, setting }) => {
       const before = policy(all, waits)
       const broken = [
@@ -147,9 +147,9 @@ function firstPolicy(specs: readonly ServiceSpec[], waitsForVolumes: boolean): D
   return dataPolicy(at(specs, 0), { partners: [...group].slice(1), waitsForVolumes })
 }
 
-test('no label in a Compose file weakens the protection that skein deploy gives', (t) => {
+test('no label in a Compose file weakens the protection that skein deploy gives', async (t) => {
   const stacks = fc.array(shape, { minLength: 1, maxLength: 3 })
-  fc.assert(
+  await fc.assert(
     fc.property(stacks, fc.boolean(), addition, (shapes, waits, { index, setting }) => {
       const specsWith = (all: readonly Labels[]): ServiceSpec[] =>
         deployed(

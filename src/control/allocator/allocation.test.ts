@@ -62,11 +62,11 @@ test('the lowest subnet that overlaps no other is allocated', (t) => {
   t.is(between && formatCidr(between), '10.0.2.0/24')
 })
 
-test('an allocated subnet never overlaps a range in use', (t) => {
+test('an allocated subnet never overlaps a range in use', async (t) => {
   const block = fc
     .tuple(fc.integer({ min: 0, max: 255 }), fc.integer({ min: 22, max: 27 }))
     .map(([third, prefix]) => cidr(`10.0.${third}.0/${prefix}`))
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(block, { maxLength: 20 }), (usedRanges) => {
       const subnet = lowestFreeSubnet(['10.0.0.0/16'], 24, usedRanges)
       if (subnet === undefined) return true

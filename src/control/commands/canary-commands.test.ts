@@ -81,7 +81,7 @@ test('no sequence of commands takes an unpromoted version past its canaries', as
     maxLength: 6,
   })
   const action = fc.constantFrom('pause', 'rollback')
-  const property = fc.asyncProperty(first, others, action, (step, steps, onFailure) =>
+  const property = fc.property(first, others, action, (step, steps, onFailure) =>
     play([step, ...steps], onFailure),
   )
   await t.notThrowsAsync(fc.assert(property, { seed: TEST_SEED, numRuns: 60 }))

@@ -122,9 +122,9 @@ test('a slot with a long history can be removed', async (t) => {
   t.is(swarm.tasks(id).length, 0)
 })
 
-test('an object is never larger than its estimate', (t) => {
+test('an object is never larger than its estimate', async (t) => {
   const meta = { version: 1, createdVersion: 1, createdAt: '', updatedAt: '' }
-  fc.assert(
+  await fc.assert(
     fc.property(fc.dictionary(fc.string(), fc.jsonValue()), fc.nat(), (spec, specVersion) => {
       // A spec that contains `__proto__` is never stored, whatever its size.
       fc.pre(!JSON.stringify(spec).includes('__proto__'))

@@ -551,7 +551,7 @@ async function build({ nodes, others, spec }: World) {
 
 test('following any suggestion makes the real control plane start the promised tasks', async (t) => {
   const followed = new Set<string>()
-  const property = fc.asyncProperty(anyWorld, fc.nat(), async (world, choice) => {
+  const property = fc.property(anyWorld, fc.nat(), async (world, choice) => {
     const { swarm, id } = await build(world)
     const {
       kind,

@@ -129,7 +129,7 @@ test('each image is kept on two managers and three nodes if enough nodes have sp
     images: fc.array(anyImage, { minLength: 1, maxLength: 4 }),
     isLost: fc.boolean(),
   })
-  const property = fc.asyncProperty(swarm, async ({ nodes, images, isLost }) => {
+  const property = fc.property(swarm, async ({ nodes, images, isLost }) => {
     const cluster = new TestSwarm()
     for (const [index, { role, architecture, isFull }] of nodes.entries()) {
       cluster.addNode(`n${index}`, role, architecture)

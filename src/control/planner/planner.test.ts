@@ -315,7 +315,7 @@ test('the planner comes to rest when tasks of two spec versions fit nowhere', (t
   }
 })
 
-test('a ranking that follows changes of nodes and their load agrees with a new one', (t) => {
+test('a ranking that follows changes of nodes and their load agrees with a new one', async (t) => {
   const swarm = new Swarm()
   const Preferences = ['zone', 'rack'].map((key) => ({
     Spread: { SpreadDescriptor: `node.labels.${key}` },
@@ -333,7 +333,7 @@ test('a ranking that follows changes of nodes and their load agrees with a new o
     anyNode,
   )
   const failuresOn = (nodeId: string) => (nodeId === 'n1' ? 5 : 0)
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(anyNode, { minLength: 1, maxLength: 12 }),
       fc.array(anyChange, { size: 'medium' }),

@@ -36,7 +36,7 @@ test('the invariants hold in random worlds of older formats', async (t) => {
 })
 
 test('a scenario always makes the same changes at the same times', async (t) => {
-  for (const scenario of fc.sample(anyScenario, { ...SEARCH, numRuns: 2 })) {
+  for (const scenario of await fc.sample(anyScenario, { ...SEARCH, numRuns: 2 })) {
     const histories: unknown[][] = [[], []]
     for (const history of histories) {
       await runScenario(scenario, ({ swarm: { store, clock } }) => {

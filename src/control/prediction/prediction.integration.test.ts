@@ -51,7 +51,7 @@ test('a dry run predicts the real plan in random worlds', async (t) => {
   const onNode = anyEventOf(['drain', 'pause', 'activate', 'exclude', 'include'])
   const anyRequest = fc.oneof(anyCreation, onService, onService, onNode, onNode)
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.array(anyCreation, { minLength: 1, maxLength: 3 }),
       fc.array(anyEvent, { maxLength: 10 }),
       fc.array(anyRequest, { minLength: 4, maxLength: 8 }),

@@ -106,7 +106,7 @@ const scenarios = fc
   })
 const totalLoad = fc.nat(5_000)
 
-test('any series of loads gives bounded steps, and a step down covers its whole delay', (t) => {
+test('any series of loads gives bounded steps, and a step down covers its whole delay', async (t) => {
   const series = fc.array(fc.option(totalLoad, { nil: undefined }), { size: 'medium' })
   const property = fc.property(scenarios, series, (scenario, totals) => {
     const { policy, target, first, delayRounds } = scenario
@@ -125,10 +125,10 @@ test('any series of loads gives bounded steps, and a step down covers its whole 
       )
     })
   })
-  t.notThrows(() => fc.assert(property, { numRuns: 500 }))
+  await t.notThrowsAsync(fc.assert(property, { numRuns: 500 }))
 })
 
-test('a constant load settles near the target and never reverses direction', (t) => {
+test('a constant load settles near the target and never reverses direction', async (t) => {
   const property = fc.property(scenarios, totalLoad, ({ policy, target, first }, total) => {
     const totals = Array.from({ length: 60 }, () => total)
     const counts = [first, ...simulate(policy, first, totals)]
@@ -138,10 +138,10 @@ test('a constant load settles near the target and never reverses direction', (t)
     const isLean = last === policy.min || total / (last - 1) > 0.8999 * target
     return !(directions.has(1) && directions.has(-1)) && isEnough && isLean
   })
-  t.notThrows(() => fc.assert(property, { numRuns: 500 }))
+  await t.notThrowsAsync(fc.assert(property, { numRuns: 500 }))
 })
 
-test('no load causes a decision during an update or right after it', (t) => {
+test('no load causes a decision during an update or right after it', async (t) => {
   const states = fc.constantFrom('updating', 'paused', 'rollback_started', 'rollback_paused')
   const property = fc.property(scenarios, totalLoad, states, ({ policy, first }, total, state) => {
     const steady = input(policy, measured(first, total))
@@ -149,5 +149,5 @@ test('no load causes a decision during an update or right after it', (t) => {
     const plans = [planScaling({ ...steady, service }), planScaling({ ...steady, isNewSpec: true })]
     return plans.every(({ decision, lowLoad }) => decision === undefined && lowLoad === undefined)
   })
-  t.notThrows(() => fc.assert(property))
+  await t.notThrowsAsync(fc.assert(property))
 })

@@ -96,7 +96,7 @@ class Site {
   }
 }
 
-test('yielding closes no port, and some node is always willing to hold the address', (t) => {
+test('yielding closes no port, and some node is always willing to hold the address', async (t) => {
   const ports = ['a', 'b', 'c']
   const node = fc.record({ served: fc.subarray(ports), index: fc.nat(3) })
   const property = fc.property(fc.array(node, { minLength: 1, maxLength: 5 }), (nodes) => {
@@ -115,7 +115,7 @@ test('yielding closes no port, and some node is always willing to hold the addre
       at(all, 0).served.every((key) => served.includes(key))
     return willing.length > 0 && willing.every(keepsPorts)
   })
-  t.notThrows(() => fc.assert(property, { numRuns: 2_000 }))
+  await t.notThrowsAsync(fc.assert(property, { numRuns: 2_000 }))
 })
 
 test('the address goes straight to the node that serves more, and then all is quiet', async (t) => {

@@ -80,7 +80,7 @@ for (const format of ['ustar', 'pax', 'gnu', 'v7', 'oldgnu']) {
   })
 }
 
-test('the result does not depend on how the input is split into chunks', (t) => {
+test('the result does not depend on how the input is split into chunks', async (t) => {
   const path = fc.stringMatching(/^[a-z]{1,200}$/)
   const member = fc.record({ path, content: fc.uint8Array({ maxLength: 2000 }) })
   const property = fc.property(
@@ -94,7 +94,7 @@ test('the result does not depend on how the input is split into chunks', (t) => 
       )
     },
   )
-  fc.assert(property, { numRuns: 60 })
+  await fc.assert(property, { numRuns: 60 })
 })
 
 const SPARSE_FORMATS = [

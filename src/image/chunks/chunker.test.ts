@@ -24,7 +24,7 @@ const content = fc
     Buffer.concat([seededRandom(start).bytes(length), Buffer.alloc(zeros)]),
   )
 
-test('chunks stay within the size limits and do not depend on write sizes', (t) => {
+test('chunks stay within the size limits and do not depend on write sizes', async (t) => {
   const property = fc.property(content, fc.array(fc.nat(100_000)), (bytes, pieces) => {
     const chunks = splitIntoChunks(bytes)
     t.deepEqual(splitIntoChunks(bytes, pieces), chunks)
@@ -37,10 +37,10 @@ test('chunks stay within the size limits and do not depend on write sizes', (t) 
       size >= CHUNK_BYTES.min && size <= CHUNK_BYTES.max
     t.true(sizes.slice(0, -1).every(isWithinLimits))
   })
-  fc.assert(property, { numRuns: 60 })
+  await fc.assert(property, { numRuns: 60 })
 })
 
-test('an insertion changes only the chunks near it', (t) => {
+test('an insertion changes only the chunks near it', async (t) => {
   const property = fc.property(seed, fc.nat(399_999), fc.nat(50), (start, offset, length) => {
     const bytes = Buffer.from(seededRandom(start).bytes(400_000))
     const inserted = seededRandom(start + 1).bytes(length)
@@ -50,5 +50,5 @@ test('an insertion changes only the chunks near it', (t) => {
     // Boundaries almost always resynchronise after one or two chunks.
     t.true(newChunks.length <= 8, `${newChunks.length} chunks of ${before.size}`)
   })
-  fc.assert(property, { numRuns: 60 })
+  await fc.assert(property, { numRuns: 60 })
 })

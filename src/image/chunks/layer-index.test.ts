@@ -39,17 +39,17 @@ const layer = fc
   .tuple(fc.array(fc.integer({ min: 1, max: 90_000 }), { minLength: 1, maxLength: 9 }), fc.nat())
   .map(([runs, seed]) => buildLayer(runs, seed))
 
-test('an index survives encoding and decoding', (t) => {
+test('an index survives encoding and decoding', async (t) => {
   const property = fc.property(layer, ({ index }) => {
     const bytes = encodeIndex(index)
     t.deepEqual(decodeIndex(bytes), index)
     t.deepEqual(Buffer.from(encodeIndex(decodeIndex(bytes))), Buffer.from(bytes))
   })
-  fc.assert(property, { numRuns: 60 })
+  await fc.assert(property, { numRuns: 60 })
 })
 
 test('the tar can be reassembled from any offset', async (t) => {
-  const property = fc.asyncProperty(
+  const property = fc.property(
     layer,
     fc.double({ min: 0, max: 1 }),
     async (generated, fraction) => {
@@ -64,7 +64,7 @@ test('the tar can be reassembled from any offset', async (t) => {
   await fc.assert(property, { numRuns: 60 })
 })
 
-test('a corrupted index is either rejected or still well-formed', (t) => {
+test('a corrupted index is either rejected or still well-formed', async (t) => {
   const { index } = buildLayer([700, 30_000, 512, 90_000, 1_024], 7)
   const valid = encodeIndex(index)
   const property = fc.property(
@@ -82,7 +82,7 @@ test('a corrupted index is either rejected or still well-formed', (t) => {
       }
     },
   )
-  fc.assert(property, { numRuns: 300 })
+  await fc.assert(property, { numRuns: 300 })
   for (const bytes of [Buffer.alloc(0), valid.subarray(0, 20), Buffer.concat([valid, valid])]) {
     t.throws(() => decodeIndex(bytes), { code: 'INVALID_ARGUMENT' })
   }

@@ -103,7 +103,7 @@ test('copying layers has the same result as applying their changes in order', as
   const usesPlainWhiteouts = supportsWhiteouts(temporary.path) ? fc.boolean() : fc.constant(true)
   let run = 0
   const layers = fc.array(fc.tuple(layer, usesPlainWhiteouts), { minLength: 1, maxLength: 4 })
-  const property = fc.asyncProperty(layers, async (stack) => {
+  const property = fc.property(layers, async (stack) => {
     const directory = `${temporary.path}/${(run += 1)}`
     mkdirSync(`${directory}/root`, { recursive: true })
     for (const [index, [tree, isPlain]] of stack.entries()) {

@@ -8,11 +8,12 @@ const busyStreams = new Set<Transform>()
 
 for (const sample of [createZstdCompress(), createZstdDecompress()]) {
   const prototype = Object.getPrototypeOf(sample.destroy()) as Transform
-  const end = Reflect.get(prototype, 'end') as (...args: unknown[]) => Transform
-  // `zstdCompress` and `zstdDecompress` pass their whole input to `end` of a new stream.
-  prototype.end = function (this: Transform, ...args: unknown[]): Transform {
-    busyStreams.add(this.once('close', () => busyStreams.delete(this)))
-    return end.apply(this, args)
+  const on = Reflect.get(prototype, 'on') as (...args: unknown[]) => Transform
+  // `zstdCompress` and `zstdDecompress` store their callback on a new stream, and await its errors.
+  prototype.on = function (this: Transform, ...args: unknown[]): Transform {
+    if (args[0] === 'error' && 'cb' in this)
+      busyStreams.add(this.once('close', () => busyStreams.delete(this)))
+    return on.apply(this, args)
   }
 }
 

@@ -250,7 +250,7 @@ for (const [name, format] of Object.entries(FORMATS)) {
   testRequiring('root')(`random trees unpack the same as with tar -x: ${name}`, async (t) => {
     await using directory = await temporaryDirectory()
     let count = 0
-    const property = fc.asyncProperty(
+    const property = fc.property(
       fc.array(nodeArbitrary(format), { minLength: 1, maxLength: 30 }),
       fc.integer({ min: 1, max: 100_000 }),
       async (tree, piece) => {

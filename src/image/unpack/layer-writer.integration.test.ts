@@ -51,7 +51,7 @@ test('no sequence of entries escapes the layer, even without a chroot', async (t
   const outer = `${directory.path}/outer`
   const root = `${outer}/x/root`
   const options = { mode: 'user', maxBytes: 1000, allowDevices: false } as const
-  const property = fc.asyncProperty(fc.array(entry, { maxLength: 12 }), async (entries) => {
+  const property = fc.property(fc.array(entry, { maxLength: 12 }), async (entries) => {
     await rm(outer, { recursive: true, force: true })
     await mkdir(root, { recursive: true })
     for (const name of ['a', 'b', 'c']) await writeFile(`${outer}/x/${name}`, 'host')

@@ -22,16 +22,16 @@ test('a message round-trips, but only with the key for its type', (t) => {
   t.is(decodeBeacon(encodeBeacon({ ...MESSAGE, type: 'answer' }, KEY), KEYS), undefined)
 })
 
-test('corrupted and foreign datagrams are rejected', (t) => {
+test('corrupted and foreign datagrams are rejected', async (t) => {
   const intact = encodeBeacon(MESSAGE, KEY)
-  assert(
+  await assert(
     property(nat(BEACON_BYTES - 1), integer({ min: 1, max: 255 }), (offset, change) => {
       const damaged = Uint8Array.from(intact)
       damaged[offset] = (damaged[offset] ?? 0) ^ change
       return decodeBeacon(damaged, KEYS) === undefined
     }),
   )
-  assert(property(uint8Array(), (bytes) => decodeBeacon(bytes, KEYS) === undefined))
+  await assert(property(uint8Array(), (bytes) => decodeBeacon(bytes, KEYS) === undefined))
   for (const length of [0, BEACON_BYTES - 1]) {
     t.is(decodeBeacon(intact.subarray(0, length), KEYS), undefined)
   }

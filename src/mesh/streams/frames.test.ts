@@ -38,9 +38,9 @@ import {
 } from '../links/non-members.ts'
 import type { MuxedStream } from '../transport/muxed-stream.ts'
 
-test('frames round-trip however the bytes are split', (t) => {
+test('frames round-trip however the bytes are split', async (t) => {
   const bodies = fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 12 })
-  fc.assert(
+  await fc.assert(
     fc.property(
       bodies,
       fc.array(fc.integer({ min: 1, max: 97 }), { minLength: 1 }),
@@ -156,10 +156,10 @@ test('an oversized multi-part message is rejected before it is complete', (t) =>
   t.true(reader.bufferedBytes <= 3 * SEND_BYTES_MAX)
 })
 
-test('control messages round-trip, and random bytes are rejected', (t) => {
+test('control messages round-trip, and random bytes are rejected', async (t) => {
   const request = { type: 'request', id: 4, method: 'm', body: { a: [1, null] } } as const
   t.deepEqual<unknown, unknown>(decodeControl(encodeControl(request)), request)
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 60 }), (bytes) => {
       t.throws(() => decodeControl(bytes), { code: 'INVALID_ARGUMENT' })
     }),

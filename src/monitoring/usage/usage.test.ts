@@ -89,7 +89,7 @@ test('a container that started since the last sample counts from zero, and has n
   t.deepEqual(totals, [1200, 1200])
 })
 
-test("every point is the average of the service's total, through gaps and wrap-arounds", (t) => {
+test("every point is the average of the service's total, through gaps and wrap-arounds", async (t) => {
   const sample = fc.record({
     gap: fc.oneof(
       { weight: 8, arbitrary: fc.constant(1) },
@@ -126,7 +126,7 @@ test("every point is the average of the service's total, through gaps and wrap-a
       }
     },
   )
-  fc.assert(property, { numRuns: 40 })
+  await fc.assert(property, { numRuns: 40 })
 })
 
 test('a full history drops stopped containers first, reports what it leaves out, and fits a message', (t) => {

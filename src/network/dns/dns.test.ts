@@ -353,7 +353,7 @@ test('the resolver survives arbitrary input', async (t) => {
       return bytes
     }),
   )
-  for (const [i, bytes] of fc.sample(junk, { numRuns: 500, seed: 11 }).entries()) {
+  for (const [i, bytes] of (await fc.sample(junk, { numRuns: 500, seed: 11 })).entries()) {
     socket.send(bytes, fixture.port)
     // Pace the sends so that the socket's buffer does not overflow.
     if (i % 20 === 0) await sendQuery(fixture, FRONT, { name: 'web' })

@@ -85,7 +85,7 @@ const services = fc.uniqueArray(
   { selector: ({ mark }) => mark },
 )
 
-test('the operations transform any table into any other without redundant steps', (t) => {
+test('the operations transform any table into any other without redundant steps', async (t) => {
   const build = (list: typeof services extends fc.Arbitrary<infer T> ? T : never): TableService[] =>
     list.map(({ mark, scheduler, backends }) =>
       tableService(
@@ -97,7 +97,7 @@ test('the operations transform any table into any other without redundant steps'
         })),
       ),
     )
-  fc.assert(
+  await fc.assert(
     fc.property(services, services, (from, to) => {
       const [current, desired] = [build(from), build(to)]
       const operations = tableDifference(buildTable(current), buildTable(desired))

@@ -50,8 +50,8 @@ function throwsOnlyTypedErrors(decode: () => unknown): boolean {
   }
 }
 
-test('random bytes only cause typed errors', (t) => {
-  fc.assert(
+test('random bytes only cause typed errors', async (t) => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), fc.nat(0xffff), (bytes, flags) => {
       if (!throwsOnlyTypedErrors(() => readMessages(bytes))) return false
       const payload = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
@@ -63,9 +63,9 @@ test('random bytes only cause typed errors', (t) => {
   t.pass()
 })
 
-test('corrupted recordings only cause typed errors', (t) => {
+test('corrupted recordings only cause typed errors', async (t) => {
   const all = [...recordings.values()]
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.nat(all.length - 1),
       fc.array(fc.tuple(fc.nat(), fc.nat(255)), { maxLength: 8 }),
@@ -95,7 +95,7 @@ const ipv6 = fc.ipV6()
 const port = fc.integer({ min: 1, max: 65_535 })
 const u32 = fc.nat(0xffff_ffff)
 
-test('services and destinations round-trip', (t) => {
+test('services and destinations round-trip', async (t) => {
   const key: fc.Arbitrary<ServiceKey> = fc.oneof(
     fc.record({
       type: fc.constant('address' as const),
@@ -116,7 +116,7 @@ test('services and destinations round-trip', (t) => {
     schedulerPort: fc.boolean(),
   })
   const bits = fc.integer({ min: 1, max: 32 })
-  fc.assert(
+  await fc.assert(
     fc.property(key, options, fc.option(bits), u32, (service, plain, prefixBits, seconds) => {
       const timeoutSeconds = (seconds >>> 1) + 1 > 0x7fff_ffff ? 1 : (seconds >>> 1) + 1
       const expected =
@@ -132,8 +132,8 @@ test('services and destinations round-trip', (t) => {
   )
 })
 
-test('addresses round-trip and are formatted canonically', (t) => {
-  fc.assert(
+test('addresses round-trip and are formatted canonically', async (t) => {
+  await fc.assert(
     fc.property(ipv6, (text) => {
       const decoded = addressText(10, addressBytes(text))
       t.true(isIPv6(decoded))
@@ -142,12 +142,12 @@ test('addresses round-trip and are formatted canonically', (t) => {
     }),
     { numRuns: 1000 },
   )
-  fc.assert(
+  await fc.assert(
     fc.property(ipv4, (text) => {
       t.is(addressText(2, addressBytes(text)), text)
     }),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ minLength: 6, maxLength: 6 }), (bytes) => {
       t.deepEqual(macBytes(macText(bytes)), bytes)
     }),

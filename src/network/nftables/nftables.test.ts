@@ -41,9 +41,9 @@ test('weights with a small sum get exact shares', (t) => {
   )
 })
 
-test('shares are accurate to 10 %, unless the largest table is used, and every backend gets a slot', (t) => {
+test('shares are accurate to 10 %, unless the largest table is used, and every backend gets a slot', async (t) => {
   const weights = array(integer({ min: 1, max: 65_535 }), { minLength: 1, maxLength: 300 })
-  check(
+  await check(
     property(weights, (inputs) => {
       const counts = slotCounts(inputs)
       const size = counts.reduce((sum, count) => sum + count, 0)

@@ -262,14 +262,14 @@ test('tasks with the same networks share a profile, and ranges are merged', (t) 
   t.is(reached.length, 3, 'only members of the IPv6 network are included')
 })
 
-test('merging ranges is independent of their order and nesting', (t) => {
+test('merging ranges is independent of their order and nesting', async (t) => {
   const range = fc
     .tuple(fc.nat(2 ** 32 - 1), fc.integer({ min: 1, max: 32 }))
     .map(
       ([base, bits]) =>
         `${addressText(2, Uint8Array.of(base >>> 24, base >> 16, base >> 8, base))}/${bits}`,
     )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(range, { maxLength: 12 }), fc.nat(2 ** 32 - 1), (ranges, probe) => {
       const fixture = new Fixture()
       const desired = { ...fixture.desired(), insideRanges: ranges }

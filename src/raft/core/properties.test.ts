@@ -29,9 +29,9 @@ function withVoters(voters: readonly PeerId[]): Tracker {
   return restoreTracker(new Tracker(LIMITS), conf, 1)
 }
 
-test('the committed index is the highest that a majority of both configurations has', (t) => {
+test('the committed index is the highest that a majority of both configurations has', async (t) => {
   const indexes = fc.array(fc.integer({ min: 0, max: 20 }), { minLength: 8, maxLength: 8 })
-  fc.assert(
+  await fc.assert(
     fc.property(peers, peers, indexes, (incoming, outgoing, acked) => {
       const hasMajority = (ids: readonly PeerId[], index: number): boolean =>
         ids.length === 0 || ids.filter((id) => (acked[id] ?? 0) >= index).length * 2 > ids.length
@@ -52,10 +52,10 @@ test('the committed index is the highest that a majority of both configurations 
   )
 })
 
-test('the fastest quorum is a majority with the leader, and no other voter is ahead of it', (t) => {
+test('the fastest quorum is a majority with the leader, and no other voter is ahead of it', async (t) => {
   const indexes = fc.array(fc.integer({ min: 0, max: 3 }), { minLength: 8, maxLength: 8 })
   const voterLists = fc.uniqueArray(peer, { minLength: 1, maxLength: 7 })
-  fc.assert(
+  await fc.assert(
     fc.property(voterLists, peer, indexes, (voters, leader, matches) => {
       const tracker = withVoters(voters)
       const match = (id: PeerId): number => matches[id] ?? 0
@@ -70,9 +70,9 @@ test('the fastest quorum is a majority with the leader, and no other voter is ah
   )
 })
 
-test('an election is decided once the outstanding votes cannot change the result', (t) => {
+test('an election is decided once the outstanding votes cannot change the result', async (t) => {
   const votes = fc.dictionary(fc.constantFrom('1', '2', '3', '4', '5', '6', '7'), fc.boolean())
-  fc.assert(
+  await fc.assert(
     fc.property(peers, peers, votes, (incoming, outgoing, ballots) => {
       const cast = new Map(Object.entries(ballots).map(([id, vote]) => [Number(id), vote] as const))
       const winsIfMissingVotesAre = (missing: boolean): boolean =>
@@ -90,8 +90,8 @@ test('an election is decided once the outstanding votes cannot change the result
   )
 })
 
-test('a joint change yields the same members as applying its steps one by one', (t) => {
-  fc.assert(
+test('a joint change yields the same members as applying its steps one by one', async (t) => {
+  await fc.assert(
     fc.property(changeLists, (changes) => {
       let stepwise = withVoters([1, 2, 3])
       for (const change of changes) {
@@ -109,7 +109,7 @@ test('a joint change yields the same members as applying its steps one by one', 
   )
 })
 
-test('the quorums before and after a configuration change always overlap', (t) => {
+test('the quorums before and after a configuration change always overlap', async (t) => {
   const subsets = (ids: readonly PeerId[]): PeerId[][] =>
     ids.reduce<PeerId[][]>((sets, id) => [...sets, ...sets.map((set) => [...set, id])], [[]])
   const quorums = (conf: ConfState): PeerId[][] =>
@@ -119,7 +119,7 @@ test('the quorums before and after a configuration change always overlap', (t) =
           new Map(set.map((id) => [id, true] as const)),
         ) === 'won',
     )
-  fc.assert(
+  await fc.assert(
     fc.property(changeLists, (changes) => {
       const before = withVoters([1, 2, 3])
       const result = new ConfChanger(before, 1).change({ transition: 'auto', changes })
@@ -132,8 +132,8 @@ test('the quorums before and after a configuration change always overlap', (t) =
   )
 })
 
-test('a configuration survives being stored and restored', (t) => {
-  fc.assert(
+test('a configuration survives being stored and restored', async (t) => {
+  await fc.assert(
     fc.property(changeLists, fc.boolean(), fc.boolean(), (changes, autoLeave, leave) => {
       const entered = new ConfChanger(withVoters([1, 2, 3]), 1).enterJoint(autoLeave, changes)
       if (!entered.ok) return
@@ -151,8 +151,8 @@ test('a configuration survives being stored and restored', (t) => {
   )
 })
 
-test('a changer never mutates its input tracker', (t) => {
-  fc.assert(
+test('a changer never mutates its input tracker', async (t) => {
+  await fc.assert(
     fc.property(changeLists, (changes) => {
       const tracker = withVoters([1, 2, 3])
       const capture = (): unknown => [
@@ -167,7 +167,7 @@ test('a changer never mutates its input tracker', (t) => {
   )
 })
 
-test('configuration changes round-trip, and a leave-joint change encodes as zero bytes', (t) => {
+test('configuration changes round-trip, and a leave-joint change encodes as zero bytes', async (t) => {
   const safe = fc.record({
     type: singleChange.map(({ type }) => type),
     peer: fc.maxSafeNat(),
@@ -182,7 +182,7 @@ test('configuration changes round-trip, and a leave-joint change encodes as zero
     .map(({ transition, changes, context, hasContext }) =>
       hasContext ? { transition, changes, context } : { transition, changes },
     )
-  fc.assert(
+  await fc.assert(
     fc.property(change, (value) => {
       t.deepEqual(decodeConfChange(encodeConfChange(value)), value)
     }),
@@ -190,8 +190,8 @@ test('configuration changes round-trip, and a leave-joint change encodes as zero
   t.is(encodeConfChange({ transition: 'auto', changes: [] }).length, 0)
 })
 
-test('decoding a malformed change throws INVALID_ARGUMENT', (t) => {
-  fc.assert(
+test('decoding a malformed change throws INVALID_ARGUMENT', async (t) => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 30 }), (bytes) => {
       try {
         decodeConfChange(bytes)
@@ -206,12 +206,12 @@ test('decoding a malformed change throws INVALID_ARGUMENT', (t) => {
   t.throws(() => decodeConfChange(Uint8Array.from(endless)), { code: 'INVALID_ARGUMENT' })
 })
 
-test('the in-flight window fills by message count or bytes, and is freed in order', (t) => {
+test('the in-flight window fills by message count or bytes, and is freed in order', async (t) => {
   const step = fc.oneof(
     fc.record({ add: fc.integer({ min: 1, max: 400 }) }),
     fc.record({ free: fc.integer({ min: 0, max: 60 }) }),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
       const window = new Inflights(10, 1000)
       let oracle: { index: number; bytes: number }[] = []
@@ -233,7 +233,7 @@ test('the in-flight window fills by message count or bytes, and is freed in orde
   )
 })
 
-test('entry rows have the bytes that msgpackr writes', (t) => {
+test('entry rows have the bytes that msgpackr writes', async (t) => {
   const edges = [0, 1, 15, 16, 127, 128, 255, 256, 0xffff, 0x1_0000]
   const entry = fc.record({
     index: fc.constant(1),
@@ -246,7 +246,7 @@ test('entry rows have the bytes that msgpackr writes', (t) => {
     const bytes = withEntryRows(pack([7, []]), entries, 3).subarray(3)
     t.true(bytes.equals(pack([7, rows])))
   }
-  fc.assert(fc.property(fc.array(entry), check))
+  await fc.assert(fc.property(fc.array(entry), check))
   const empty: Entry = { index: 1, term: 1, type: 'normal', data: new Uint8Array() }
   for (const length of edges) check(Array.from({ length }, () => empty))
 })

@@ -353,7 +353,7 @@ test('a tail is the end of the whole log, whatever its parts, gaps and times', a
     return lines
   }
   const parameters = [fc.array(file, { maxLength: 4 }), range, fc.nat(8), fc.boolean()] as const
-  const property = fc.asyncProperty(...parameters, async (files, query, tail, isFinished) => {
+  const property = fc.property(...parameters, async (files, query, tail, isFinished) => {
     // A tail leaves out a part that is followed by too much output of the other stream.
     const isLarge = files.some(([, parts]) => parts.join('').length > 60_000)
     let number = 0

@@ -65,7 +65,7 @@ function arbitraryActions(): fc.Arbitrary<Action[]> {
   return fc.array(group, { maxLength: 3 }).map((groups) => groups.flat())
 }
 
-test('a transaction decodes, or is refused, exactly as it would be without runs', (t) => {
+test('a transaction decodes, or is refused, exactly as it would be without runs', async (t) => {
   // Encoding the result again also compares the order of fields, which snapshots preserve.
   const outcome = (actions: readonly Action[], format: number): unknown => {
     try {
@@ -82,7 +82,7 @@ test('a transaction decodes, or is refused, exactly as it would be without runs'
       return error.code
     }
   }
-  fc.assert(
+  await fc.assert(
     fc.property(arbitraryActions(), (actions) => {
       t.deepEqual(outcome(actions, FORMAT), outcome(actions, FORMAT - 1))
     }),

@@ -4,11 +4,11 @@ import { TEST_SEED } from '../../../base/testing/seed.ts'
 import { runScenario, type Scenario } from './scenario.ts'
 import type { World } from './world.ts'
 
-export const SEARCH = { seed: TEST_SEED, numRuns: 60, unbiased: true }
+export const SEARCH = { seed: TEST_SEED, numRuns: 60, plugins: [fc.unbiased()] }
 
 export function invariantsHold(
   scenarios: fc.Arbitrary<Scenario>,
   observe?: (world: World) => void,
-): fc.IAsyncProperty<[Scenario]> {
-  return fc.asyncProperty(scenarios, (scenario) => runScenario(scenario, observe))
+): fc.Property<[Scenario]> {
+  return fc.property(scenarios, (scenario) => runScenario(scenario, observe))
 }

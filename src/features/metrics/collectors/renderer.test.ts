@@ -22,7 +22,7 @@ const scrape = fc.record({
 })
 
 test('lines built from cached labels are the same as those that the library renders', async (t) => {
-  const property = fc.asyncProperty(labelSets, fc.array(scrape), async (labels, scrapes) => {
+  const property = fc.property(labelSets, fc.array(scrape), async (labels, scrapes) => {
     const reused = new Renderer()
     for (const { name, first, others } of scrapes) {
       const values = [first, ...others].map((value, index) => sample(labels[index] ?? {}, value))

@@ -100,11 +100,11 @@ const message: fc.Arbitrary<Message> = fc.oneof(
   }),
 )
 
-test('every batch of wire messages round-trips', (t) => {
+test('every batch of wire messages round-trips', async (t) => {
   const property = fc.property(fc.array(message, { maxLength: 6 }), (messages) => {
     t.deepEqual(decodeMessages(encodeMessages(messages)), messages)
   })
-  fc.assert(property, { numRuns: 300, seed: 1 })
+  await fc.assert(property, { numRuns: 300, seed: 1 })
 })
 
 test('a snapshot transfer header round-trips', (t) => {
@@ -146,7 +146,7 @@ test('local messages cannot be encoded', (t) => {
   t.throws(() => encodeMessages([hup]), { instanceOf: AssertionError })
 })
 
-test('malformed frames only ever throw INVALID_ARGUMENT', (t) => {
+test('malformed frames only ever throw INVALID_ARGUMENT', async (t) => {
   const checkDecode = (bytes: Uint8Array): void => {
     try {
       decodeMessages(bytes)
@@ -162,11 +162,11 @@ test('malformed frames only ever throw INVALID_ARGUMENT', (t) => {
   const noise = fc.property(fc.uint8Array({ maxLength: 60 }), (bytes) => {
     checkDecode(Uint8Array.of(CODEC_VERSION, ...bytes))
   })
-  fc.assert(noise, { numRuns: 500, seed: 1 })
+  await fc.assert(noise, { numRuns: 500, seed: 1 })
   const flips = fc.property(fc.nat(frame.length - 1), fc.nat(255), (position, value) => {
     const copy = frame.slice()
     copy[position] = value
     checkDecode(copy)
   })
-  fc.assert(flips, { numRuns: 500, seed: 1 })
+  await fc.assert(flips, { numRuns: 500, seed: 1 })
 })
