@@ -1,7 +1,7 @@
 /** The facts about a slot's volumes. */
 import { shouldRestart } from '../../store/specs/restart-policy.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
-import { lacksData, isTerminal, type Task } from '../../store/tables/tasks.ts'
+import { lacksData, isTerminal, missingVolumesOf, type Task } from '../../store/tables/tasks.ts'
 import { isJob, iterationOf } from '../model/service-mode.ts'
 import { isUnassigned } from '../model/task-state.ts'
 import { persistentMounts } from '../model/task-volumes.ts'
@@ -11,6 +11,7 @@ import { findFailover, mustMove } from '../scheduler/volume-placement.ts'
 import { buildTask } from '../state/slots.ts'
 import { withFields, withoutCopies } from '../volumes/copy-records.ts'
 import { recordOf } from '../volumes/partners.ts'
+import { isForeignVolume } from '../volumes/reported-volumes.ts'
 import { dataOfRecord, dataOfTask, policyOf, type SlotDataView } from '../volumes/slot-data.ts'
 import { liveTasks, strayTasks } from '../volumes/volume-records.ts'
 
@@ -57,7 +58,12 @@ export class SlotDataFacts {
   /** Returns undefined if the task has its data, or if no other node has any. */
   missingFor(task: Task): MissingData | undefined {
     const [{ plan, observations }, data] = [this.#context, this.#data]
-    if (!lacksData(task) || data === undefined) return undefined
+    if (!lacksData(task)) return undefined
+    if (data === undefined) {
+      const isForeign = (name: string): boolean => isForeignVolume(plan.store, task.nodeId, name)
+      const isMisplaced = task.site !== undefined && missingVolumesOf(task).some(isForeign)
+      return isMisplaced ? { type: 'leave', records: [] } : undefined
+    }
     if (data.current.nodeId !== task.nodeId) {
       const rest = withoutCopies(data.record, task.nodeId, data.current.volumes)
       const records = data.isFailingOverTo(task.nodeId)

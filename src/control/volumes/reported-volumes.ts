@@ -181,14 +181,14 @@ function siteOfRecord(store: StoreView, record: SlotVolumes): string | undefined
 /**
  * Returns the sites whose data is in the node's volume. Normally there is at most one. With
  * `includesFormer`, the data of a service that is no longer divided by site counts too.
+ * `volumeId` defaults to the one that the node has reported.
  */
 export function sitesOfVolume(
   store: StoreView,
   nodeId: string,
   name: string,
-  { includesFormer = false } = {},
+  { includesFormer = false, volumeId = reportOf(store, nodeId, name)?.version.volumeId } = {},
 ): string[] {
-  const volumeId = reportOf(store, nodeId, name)?.version.volumeId
   // A volume with options, or one that was created just now, has no reported identity.
   const isHere = (record: SlotVolumes): boolean =>
     record.current.nodeId === nodeId &&

@@ -20,6 +20,7 @@ import {
 } from './claims.ts'
 import { globalClaim } from './global-volumes.ts'
 import { hostnameOf } from './move-text.ts'
+import { sitesOfVolume } from './reported-volumes.ts'
 import { dataOfTask, type TaskData } from './slot-data.ts'
 import { findSlotData } from './volume-records.ts'
 
@@ -73,11 +74,12 @@ export function checkStart(
     const shortfall = expected && findShortfall(found.get(name), expected)
     return shortfall && mismatchText(store, name, shortfall)
   }
-  const causes =
-    task.slot === 0
-      ? names.map((name) => ({ name, cause: globalObstacle(name) }))
-      : checks.map((check) => ({ name: check.claim.name, cause: obstacle(check) }))
-  const held = causes.filter(({ cause }) => cause !== undefined)
+  const causeOf = (name: string): string | undefined => {
+    if (task.slot === 0) return globalObstacle(name)
+    const check = checks.find(({ claim }) => claim.name === name)
+    return check ? obstacle(check) : siteObstacle(store, task, name, found.get(name))
+  }
+  const held = names.map((name) => ({ name, cause: causeOf(name) })).filter(({ cause }) => cause)
   const subject = `waiting for its data: node ${hostnameOf(store, task.nodeId)}`
   if (held.length > 0) {
     const reason = `${subject} ${held.map(({ cause }) => cause).join(' and ')}`
@@ -126,6 +128,20 @@ function obstacle(check: Check): string | undefined {
   }
   // The leader has placed the task away from its data on purpose.
   return mayStartEmpty || choice === 'empty' ? undefined : failoverObstacle(check)
+}
+
+/** A node that has only just joined can get a task before it has reported its volumes. */
+function siteObstacle(
+  store: StoreView,
+  { nodeId, site }: Task,
+  name: string,
+  found: VolumeReport | undefined,
+): string | undefined {
+  if (site === undefined || found === undefined) return undefined
+  const { volumeId } = found.version
+  const sites = sitesOfVolume(store, nodeId, name, { includesFormer: true, volumeId })
+  const isForeign = sites.length > 0 && !sites.includes(site)
+  return isForeign ? `has another site's data in ${formatVolumes([name])}` : undefined
 }
 
 function failoverObstacle({ task, data, claim, found }: Check): string | undefined {
