@@ -649,6 +649,77 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       wait(12_000),
     ],
   },
+  "a machine with one site's data joins again at another site": {
+    sites: 'aa',
+    events: [
+      ['pause', 'n2'],
+      withData('db', [PER_SITE]),
+      wait(600),
+      ['activate', 'n2'],
+      ['change site', 'n1', 0],
+      wait(600),
+      ['rejoin', 'n1'],
+      wait(3_000),
+      ['join', 1],
+    ],
+  },
+  'a move that keeps failing holds the host port that a global service needs': {
+    sites: 'aa',
+    events: [
+      ['pause', 'n0'],
+      withData('web', [MOVE], { reserves: 'host port' }),
+      withData('db', [], { mode: 'global job', reserves: 'host port', avoids: 'n1' }),
+      wait(600),
+      ['exclude', 'n1'],
+      wait(600),
+      ['update', 'db'],
+      wait(70_000),
+    ],
+  },
+  'a backoff outlasts the rejections of an update': {
+    events: [
+      withData('db', ['skein.volumes.max-copy-age=1m']),
+      wait(600),
+      ['update badly', 'db', 1],
+      wait(90_000),
+      ['drain', 'db'],
+      ['heal'],
+      wait(600),
+    ],
+  },
+  "a job's constraints exclude the node on which its pair has taken over": {
+    sites: 'aaa',
+    events: [
+      ['pause', 'n0'],
+      withData('db', ['skein.standby=5s', MOVE]),
+      withData('dump', [], { avoids: 'n2' }),
+      wait(20_000),
+      ['drain', 'n1'],
+      wait(70_000),
+    ],
+  },
+  'the leader restarts before the first lease is granted': {
+    events: [
+      withData('db', ['skein.partition=single:25s', MOVE, 'skein.volumes.max-copy-age=1m']),
+      ['restart leader'],
+    ],
+  },
+  'a standby restarts right after it has replaced a primary that has left the swarm': {
+    sites: 'aaa',
+    seed: 148806,
+    latencyMs: 7,
+    lagMs: 4_000,
+    events: [
+      withData('db', [], { avoids: 'n1', volume: PER_SLOT }),
+      withData('app', [MOVE, 'skein.standby=5s', 'skein.volumes.max-copy-age=1m'], {
+        avoids: 'n2',
+      }),
+      wait(20_000),
+      ['leave', 'n1'],
+      wait(600),
+      ['swap power', 16],
+    ],
+  },
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {

@@ -6,6 +6,7 @@
  */
 import { ok } from 'node:assert'
 import { isDeepStrictEqual } from 'node:util'
+import { RESTART_BACKOFF_MAX_MS } from '../../../store/specs/restart-backoff.ts'
 import { isPinned, rebalancesAutomatically } from '../../../store/specs/service-labels.ts'
 import { findPair } from '../../../store/specs/standby.ts'
 import type { Node } from '../../../store/tables/nodes.ts'
@@ -50,6 +51,8 @@ interface Stop {
 interface Gap {
   readonly slot: WantedSlot
   readonly sinceMs: number
+  /** A backoff can outlast the fault that has caused it. */
+  readonly hasBackedOff: boolean
 }
 
 /** The causes that are not a matter of choice. */
@@ -232,13 +235,22 @@ class AvailabilityOracle {
       const isSettled = ({ id }: Node): boolean =>
         !isAnyAway || !(isPatient || this.#returned.has(id))
       if (isServed(world, slot) || excuseFor(world, slot, isSettled) !== undefined) continue
-      const sinceMs = this.#gaps.get(slot.name)?.sinceMs ?? nowMs
-      gaps.set(slot.name, { slot, sinceMs })
+      const { sinceMs = nowMs, hasBackedOff: had = false } = this.#gaps.get(slot.name) ?? {}
+      const hasBackedOff = had || keepsBeingRejected(store, slot)
+      gaps.set(slot.name, { slot, sinceMs, hasBackedOff })
       const reasons = slot.tasks.map(({ status }) => status.err ?? status.state).join('; ')
-      ok(nowMs - sinceMs < RECOVERY_MS, `availability: ${slot.name} stays down (${reasons})`)
+      const limitMs = RECOVERY_MS + (hasBackedOff ? RESTART_BACKOFF_MAX_MS : 0)
+      ok(nowMs - sinceMs < limitMs, `availability: ${slot.name} stays down (${reasons})`)
     }
     this.#gaps = gaps
   }
+}
+
+/** The history keeps only a few tasks of a slot, and the backoff begins later than that. */
+function keepsBeingRejected(store: StoreView, { service, slot, tasks }: WantedSlot): boolean {
+  const history = store.find('tasks', 'slot', slotKey({ serviceId: service.id, slot }))
+  const rejected = history.filter(({ status }) => status.state === 'rejected')
+  return rejected.length >= 4 && tasks.some((task) => rejected.includes(task))
 }
 
 /** Whether `subject` names a service that uses the slot's volume, or a node that the slot uses. */

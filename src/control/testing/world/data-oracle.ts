@@ -227,6 +227,8 @@ export class DataOracle {
       assert(writes.size > 0 || this.#hasLostDisk, `data: the pair of ${key} started empty`)
       return
     }
+    // The takeover has been judged, and this is a restart after the pair has ended.
+    if (this.#displaced.get(key) === writer) return
     // A node that has not heard of a failover restarts its task on the old data.
     if (!node.isWanted(task.id) || (task.attempt > 0 && swarm.unreachable.has(node.id))) return
     this.#unreported.set(task.id, undefined)

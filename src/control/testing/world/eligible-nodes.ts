@@ -38,7 +38,7 @@ export function suits({ service, site }: Place, node: Node): boolean {
 export function hasCapacity(store: StoreView, { service, slot }: Place, node: Node): boolean {
   const holding = store.list('tasks').filter((task) => !isUnassigned(task) && holdsResources(task))
   const local = holding.filter(({ nodeId }) => nodeId === node.id)
-  const others = local.filter((task) => {
+  const others = [...local, ...movingTo(store, node)].filter((task) => {
     return !isStandby(task) && (task.serviceId !== service.id || task.slot !== slot)
   })
   const { nanoCpus, memoryBytes } = node.description.resources
@@ -57,6 +57,14 @@ export function hasCapacity(store: StoreView, { service, slot }: Place, node: No
       local.length < NODE_ADDRESSES &&
       !(usesMacvlan({ spec: template }) && holding.filter(usesMacvlan).length >= MACVLAN_ADDRESSES)
     )
+  })
+}
+
+/** A task that waits for its data keeps its place on the node that the data is moving to. */
+function movingTo(store: StoreView, node: Node): Task[] {
+  return store.list('tasks').filter((task) => {
+    const move = store.get('slotVolumes', slotVolumesId(task.serviceName, task.slot))?.move
+    return isUnassigned(task) && holdsResources(task) && move?.toNodeId === node.id
   })
 }
 

@@ -162,7 +162,8 @@ function problemsOf(world: World, service: Service): string[] {
     ...strays.map(({ nodeId }) => !isStalled && `${name} runs on the ineligible node ${nodeId}`),
     ...slots.map((slot) => {
       const reasons = slot.tasks.map(({ status }) => status.err ?? status.state).join(', ')
-      if (!isServed(world, slot)) return !isExcused(slot) && `${slot.name} is down (${reasons})`
+      const isDue = (): boolean => !isExcused(slot) || slot.tasks.some(awaitsLease)
+      if (!isServed(world, slot)) return isDue() && `${slot.name} is down (${reasons})`
       if (isStalled) return false
       if (slot.tasks.length > 1) return `${slot.name} has several tasks (${reasons})`
       if (slot.tasks.some((task) => isDirty(store, service, task)))
@@ -170,6 +171,11 @@ function problemsOf(world: World, service: Service): string[] {
       return standbyProblem(world, slot)
     }),
   ].filter((problem) => typeof problem === 'string')
+}
+
+/** A new leader grants no lease until those of the last one have run out. */
+function awaitsLease({ partition, desiredState, status: { state, err } }: Task): boolean {
+  return partition !== undefined && desiredState === 'running' && state === 'ready' && !err
 }
 
 function standbyProblem(world: World, slot: WantedSlot): string | undefined {

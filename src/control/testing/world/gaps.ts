@@ -118,6 +118,14 @@ const EXCUSES: Record<string, Excuse> = {
       return world.split.has(standby) || world.node(standby).defect !== undefined
     return [primary, standby].some((id) => unreachable.has(id) || world.split.has(id))
   },
+  /** A job follows the pair whose volume it shares, and never moves it. */
+  "its constraints exclude its pair's primary"({ swarm: { store } }, slot) {
+    const homeId = recordOf(store, slot)?.current.nodeId
+    if (!isJob(slot.service.spec) || slot.nodes.some(({ id }) => id === homeId)) return false
+    return sharers(store, slot.service)
+      .flatMap(({ id }) => store.find('tasks', 'serviceId', id).filter(shouldRun))
+      .some(({ standby }) => standby !== undefined && standby.partnerNodeId === homeId)
+  },
   'an operator has to choose its data'({ swarm: { store } }, slot) {
     const record = recordOf(store, slot)
     if (slot.slot === 0) return waitsForData(slot.service) && slot.tasks.some(lacksData)
