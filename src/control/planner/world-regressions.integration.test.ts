@@ -720,6 +720,15 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       ['swap power', 16],
     ],
   },
+  'an update fails while its next task waits for an address': {
+    events: [
+      web({ labels: [NO_DOWNLOAD], parallelism: 2, onFailure: 'rollback', replicas: 6 }),
+      ['connect', 'web', 1],
+      wait(600),
+      ['update badly', 'web'],
+      wait(12_000),
+    ],
+  },
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {

@@ -91,6 +91,8 @@ export function planUpdate(work: ServiceWork): void {
   }
   plan.requeueOnNodeChange(service.id)
   if (service.canary !== undefined && maybeEndCanaryPhase(context, update)) return
+  // An update that has failed must not stop another old task to make room.
+  if (isInProgress(service.updateStatus?.state) && maybeFail(context, update)) return
   unblockSlot(context, unsettled)
   advance(context, update, unsettled)
 }
@@ -107,7 +109,6 @@ function advance(
   const { service, settings } = context
   const state = service.updateStatus?.state
   if (isPaused(state)) return
-  if (isInProgress(state) && maybeFail(context, update)) return
   for (const { slot } of dueHandovers(context, unsettled))
     if (!chooseSlot(context, slot.key, { type: 'hand-over-update' })) return
   // Slots with unassigned tasks do not queue, because those tasks would otherwise be
