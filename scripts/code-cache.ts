@@ -1,15 +1,24 @@
 /**
  * Packs the chunks of the single executable together with V8's code cache for each, which saves
  * parsing them at every start. V8 caches only the functions that it has compiled, so this script
- * first loads the daemon's modules. Other functions are compiled on first use, and take little heap
- * until then.
+ * first loads the daemon's modules and runs a client command. Other functions are compiled on first
+ * use, and take little heap until then.
  *
  * V8 accepts a cache only from the same binary with the same flags, so `executable.ts` runs this
  * script in a separate process: `node FLAGS code-cache.ts FILE`. FILE has a `CacheJob` in JSON.
  */
-import { readFileSync, writeFileSync } from 'node:fs'
+import { once } from 'node:events'
+import { mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { Script } from 'node:vm'
-import { CODE_ASSET, INDEX_ASSET, chunkLoader, type ChunkIndex } from '../src/executable-chunks.ts'
+import {
+  CODE_ASSET,
+  INDEX_ASSET,
+  chunkLoader,
+  type ChunkOffsets,
+} from '../src/executable-chunks.ts'
 
 /** Both fields map names to files. This script writes the assets with the code and its index. */
 export interface CacheJob {
@@ -35,10 +44,26 @@ function compile(name: string): Script {
   return script
 }
 
-await chunkLoader(compile)('./executable-program.js').preload()
+/** Runs `service ls` against a stand-in, which compiles the functions that most commands call. */
+async function runTypicalCommand(main: (args: string[]) => Promise<void>): Promise<void> {
+  const services = ['api', 'web'].map((Name) => ({
+    ID: Name,
+    Spec: { Name, TaskTemplate: { ContainerSpec: { Image: Name } } },
+    Endpoint: {},
+  }))
+  using directory = mkdtempDisposableSync(join(tmpdir(), 'skein-'))
+  const socketPath = join(directory.path, 'api.sock')
+  await using server = createServer((_request, response) => response.end(JSON.stringify(services)))
+  await once(server.listen(socketPath), 'listening')
+  await main(['--host', socketPath, 'service', 'ls'])
+}
+
+const program = chunkLoader(compile)('./executable-program.js')
+await program.preload()
+await runTypicalCommand(program.main)
 
 const parts: Buffer[] = []
-const index: ChunkIndex = {}
+const index: Record<string, ChunkOffsets> = {}
 let end = 0
 // The daemon's chunks come first, so that a cold start reads them from the disk in one run.
 for (const name of new Set([...scripts.keys(), ...Object.keys(chunks)])) {

@@ -3,7 +3,6 @@
  * process compiles only the chunks that it imports, so a short command does not pay for the daemon,
  * nor the daemon for unused features.
  */
-import { isBuiltin } from 'node:module'
 import type { Script } from 'node:vm'
 import type * as Program from './executable-program.ts'
 import type * as Addon from './host/addon.ts'
@@ -12,8 +11,16 @@ import type * as Addon from './host/addon.ts'
 export const CODE_ASSET = 'chunks.bin'
 export const INDEX_ASSET = 'chunks.json'
 
-/** Maps a chunk's import path to the offsets of its source and its code cache in the asset. */
-export type ChunkIndex = Record<string, readonly [start: number, cacheStart: number, end: number]>
+/** The offsets of a chunk's source and its code cache in the asset. */
+export type ChunkOffsets = readonly [start: number, cacheStart: number, end: number]
+
+/** Looks up an import path in the index, a JSON object that would take longer to parse whole. */
+export function findChunk(index: string, name: string): ChunkOffsets {
+  const key = `"${name}":`
+  const start = index.indexOf(key)
+  if (start < 0) throw new Error(`the executable does not contain ${name}`)
+  return JSON.parse(index.slice(start + key.length, index.indexOf(']', start) + 1)) as ChunkOffsets
+}
 
 /** The chunks with a fixed name. */
 interface EntryChunks {
@@ -29,16 +36,19 @@ interface Chunk {
   evaluate(require: (name: string) => unknown, load: (name: string) => Promise<unknown>): unknown
 }
 
-/** Returns a `require` function that evaluates each chunk once. */
+/**
+ * Returns a `require` function that evaluates each chunk once. With `yields`, `import()` lets the
+ * event loop run between chunks, so that other work can continue.
+ */
 export function chunkLoader(
   compile: (name: string) => Script,
+  { yields = true } = {},
 ): <Name extends keyof EntryChunks>(name: Name) => EntryChunks[Name] {
   const compiled = new Map<string, Chunk>()
   const evaluated = new Map<string, unknown>()
 
   function chunkNamed(name: string): Chunk {
-    if (isBuiltin(name)) return { imports: [], evaluate: () => process.getBuiltinModule(name) }
-    if (!name.startsWith('./')) throw new Error(`the executable does not contain ${name}`)
+    if (!name.startsWith('./')) return { imports: [], evaluate: () => builtinModule(name) }
     const chunk = compiled.get(name) ?? (compile(name).runInThisContext() as Chunk)
     compiled.set(name, chunk)
     return chunk
@@ -53,9 +63,9 @@ export function chunkLoader(
     return evaluated.get(name)
   }
 
-  /** Implements `import()`. The event loop runs between chunks, so other work can continue. */
+  /** Implements `import()`. */
   async function importChunk(name: string): Promise<unknown> {
-    if (evaluated.has(name)) return evaluated.get(name)
+    if (!yields || evaluated.has(name)) return requireChunk(name)
     for (const other of chunkNamed(name).imports) {
       if (!evaluated.has(other)) await importChunk(other)
     }
@@ -64,4 +74,10 @@ export function chunkLoader(
   }
 
   return (name) => requireChunk(name) as EntryChunks[typeof name]
+}
+
+function builtinModule(name: string): object {
+  const module = process.getBuiltinModule(name)
+  if (module === undefined) throw new Error(`the executable does not contain ${name}`)
+  return module
 }

@@ -5,9 +5,8 @@
 import { UNPACK_COMMAND } from './image/unpack/protocol.ts'
 import { LOADER_COMMAND } from './stack/posted/protocol.ts'
 
-/** Runs the command line of this process. */
-export async function main(): Promise<void> {
-  const args = process.argv.slice(2)
+/** Runs a command line, and sets the exit code. */
+export async function main(args: readonly string[]): Promise<void> {
   if (args[0] === 'daemon') (await import('./host/v8-flags.ts')).shrinkHeapSooner()
   if (args[0] === UNPACK_COMMAND) await import('./image/unpack/child.ts')
   else if (args[0] === LOADER_COMMAND) await import('./stack/posted/loader-child.ts')

@@ -16,7 +16,6 @@ import { isDestructive } from './parser/destructive-commands.ts'
 import { HELP_TOPICS } from './parser/help-topics.ts'
 import { safeConsole } from './output/safe-console.ts'
 import { processEnvironment, type CliEnvironment } from './environment.ts'
-import { packageVersion } from '../host/program-files.ts'
 
 /** The top-level program, with the global flags that precede the command. */
 export const PROGRAM: Command = {
@@ -64,6 +63,7 @@ async function dispatch(args: readonly string[], cli: CliEnvironment): Promise<n
   const words = globals.positionals
   const [first, second] = words
   if (globals.flag('version')) {
+    const { packageVersion } = await import('../host/program-files.ts')
     console.write(`Skein version ${packageVersion()}\n`)
     return 0
   }

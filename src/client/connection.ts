@@ -6,6 +6,7 @@ import type { Agent, ClientRequest, IncomingMessage, RequestOptions } from 'node
 import type { Duplex, Readable } from 'node:stream'
 import { ApiError, ConnectionError, apiError } from './connection-errors.ts'
 import { connectionErrorText, isRead, type RequestLine } from './connection-errors.ts'
+import { readDirectly } from './direct-read.ts'
 import { parseJson } from '../http/go-json.ts'
 import {
   routeTarget,
@@ -16,12 +17,6 @@ import {
 } from '../http/skein-routes.ts'
 
 export { ApiError, ConnectionError }
-
-/**
- * An `import` statement would evaluate every export of `node:http`. Some of those load a whole
- * WebSocket client, which takes longer than everything else that a CLI command does.
- */
-const { request: httpRequest } = process.getBuiltinModule('node:http')
 
 /** API version that this client speaks. */
 export const API_VERSION = '1.50'
@@ -137,6 +132,9 @@ export class ApiClient {
     const body = options.body === undefined ? undefined : JSON.stringify(options.body)
     const line = { method, path }
     const text = await this.#attempt(isRead(line), options, async (socket) => {
+      if (this.#mayReadDirectly(socket, line, options)) {
+        return await this.#readDirectly(socket, line, options)
+      }
       const message = await this.#sendTo(socket, line, options, (request) => request.end(body))
       return await readAll(message).catch((error: unknown) => {
         if (options.signal?.aborted === true) throw error
@@ -216,6 +214,27 @@ export class ApiClient {
     return this.#attempt(false, options, (socket) => this.#upgrade(socket, path, options))
   }
 
+  /** A connection for each request is cheap only if the daemon is on this machine. */
+  #mayReadDirectly(socket: Socket, line: RequestLine, options: CallOptions): socket is string {
+    const isLocal = typeof socket === 'string' && this.host === `unix://${socket}`
+    const isPlain = options.body === undefined && options.headers === undefined
+    const isEscaped = !/[^!-~]/.test(line.path)
+    return isLocal && this.#agent === undefined && line.method === 'GET' && isPlain && isEscaped
+  }
+
+  async #readDirectly(socket: string, line: RequestLine, options: CallOptions): Promise<string> {
+    const { host } = this
+    const { signal } = options
+    const headers = { ...(await requestHeaders('GET', options)), 'Skein-Command': this.command }
+    const request = { target: requestTarget(line.path, options), headers, signal }
+    const { status, text } = await readDirectly(socket, request).catch((error: unknown) => {
+      throw signal?.aborted === true ? error : this.toConnectionError(error as Error, line, host)
+    })
+    this.#hasResponded = true
+    if (status >= 400) throw this.#responseError(line, status, text)
+    return text
+  }
+
   async #upgrade(socket: Socket, path: string, options: CallOptions): Promise<Duplex> {
     const { host } = this
     const body = JSON.stringify(options.body ?? {})
@@ -282,9 +301,8 @@ export class ApiClient {
     sendBody: (request: ClientRequest) => unknown,
   ): Promise<IncomingMessage> {
     const { host } = this
-    const { method, path } = line
     const headers = {
-      ...(await requestHeaders(method, options)),
+      ...(await requestHeaders(line.method, options)),
       ...options.headers,
       'Skein-Command': this.command,
     }
@@ -306,12 +324,15 @@ export class ApiClient {
     this.#hasResponded = true
     this.#senders.set(message, host)
     if (!isErrorResponse(message)) return message
-    const status = message.statusCode ?? 0
-    const error = apiError(status, await readAll(message))
+    throw this.#responseError(line, message.statusCode ?? 0, await readAll(message))
+  }
+
+  #responseError({ path }: RequestLine, status: number, body: string): ApiError {
+    const error = apiError(status, body)
     // A missing route and a missing object have the same status.
-    if (error.message !== 'page not found' || !SKEIN_ROUTE.test(path)) throw error
+    if (error.message !== 'page not found' || !SKEIN_ROUTE.test(path)) return error
     const advice = 'upgrade Skein on its node and restart it'
-    throw new ApiError(status, `this daemon is too old for "skein ${this.command}"; ${advice}`)
+    return new ApiError(status, `this daemon is too old for "skein ${this.command}"; ${advice}`)
   }
 
   #requestOptions(
@@ -326,7 +347,7 @@ export class ApiClient {
         ? { socketPath: socket, agent }
         : { createConnection: socket }),
       method,
-      path: `/v${API_VERSION}${path}${queryText(options.query ?? {})}`,
+      path: requestTarget(path, options),
       headers,
       // Otherwise Node derives a name for TLS, and compiles its slow pattern for IPv6 addresses.
       servername: '',
@@ -354,6 +375,21 @@ export async function* readJsonLines<Line>(message: LineStream<Line>): AsyncGene
     partialLine = lines.pop() ?? ''
     for (const line of lines) if (line !== '') yield JSON.parse(line) as Line
   }
+}
+
+/**
+ * Loads `node:http` on first use. An `import` would evaluate all its exports, some of which load a
+ * whole WebSocket client.
+ */
+function httpRequest(
+  options: RequestOptions,
+  onResponse?: (response: IncomingMessage) => void,
+): ClientRequest {
+  return process.getBuiltinModule('node:http').request(options, onResponse)
+}
+
+function requestTarget(path: string, { query = {} }: CallOptions): string {
+  return `/v${API_VERSION}${path}${queryText(query)}`
 }
 
 function isErrorResponse(response: IncomingMessage): boolean {

@@ -3,19 +3,8 @@
  * format, so its JSON is cast to the types that the daemon builds it with.
  */
 import type { StatusReport } from '../api/problems/status-report.ts'
-import {
-  DEVICES_LABEL,
-  DEVICE_RULES_LABEL,
-  PRIVILEGED_LABEL,
-} from '../store/specs/device-options.ts'
-import { SCHEDULE_LABEL } from '../store/specs/job-schedule.ts'
-import { NETWORK_OWNER_LABEL } from '../store/specs/single-host.ts'
-import { KERNEL_LABELS } from '../store/specs/kernel-options.ts'
-import { PUBLISH_LABEL } from '../store/specs/published-addresses.ts'
-import { RUNTIME_LABEL } from '../store/specs/run-options.ts'
 import type { RotationJson } from '../api/secrets/rotation.ts'
 import type { NetworkSpec, NodeSpec, ServiceSpec } from '../store/specs/spec.ts'
-import { USERNS_LABEL } from '../store/specs/user-namespace.ts'
 import { ignoreStatus } from './connection-errors.ts'
 import { ApiError, type ApiClient, type CallOptions, type Query } from './connection.ts'
 import type { Declared } from '../http/skein-routes.ts'
@@ -35,25 +24,6 @@ import type { RemovalJson } from '../api/images/image-routes.ts'
 import type { NetworkJson } from '../api/networks/network-json.ts'
 import type { ContainerJson } from '../api/containers/container-list-json.ts'
 import type { ContainerDetailsJson } from '../api/containers/container-json.ts'
-
-/** Labels that decide where a service listens, and how or when it runs, newest release first. */
-const RECENT_LABELS = [
-  { release: '0.5.0', older: /^0\.[234]\./, labels: [NETWORK_OWNER_LABEL] },
-  { release: '0.4.0', older: /^0\.[23]\./, labels: KERNEL_LABELS.map(({ label }) => label) },
-  {
-    release: '0.3.0',
-    older: /^0\.2\./,
-    labels: [
-      PUBLISH_LABEL,
-      RUNTIME_LABEL,
-      USERNS_LABEL,
-      PRIVILEGED_LABEL,
-      DEVICES_LABEL,
-      DEVICE_RULES_LABEL,
-      SCHEDULE_LABEL,
-    ],
-  },
-]
 
 /** Encodes filters as Docker clients do. */
 export function filterQuery(filters: Readonly<Record<string, readonly string[]>>): Query {
@@ -181,6 +151,7 @@ export class SwarmApi {
 
   /** An older daemon would store these labels and ignore them. */
   async #assertLabelsSupported(spec: ServiceSpec, current?: ServiceSpec): Promise<void> {
+    const { RECENT_LABELS } = await import('./recent-labels.ts')
     for (const { release, older, labels } of RECENT_LABELS) {
       const label = labels.find((name) => {
         const value = spec.Labels?.[name]

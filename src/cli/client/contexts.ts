@@ -5,7 +5,7 @@
 import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { dirname, isAbsolute, join } from 'node:path'
-import { decodeSource } from '../../compose/source-text.ts'
+import { decodeSource } from '../../compose/decode-source.ts'
 import { CommandError } from '../parser/command.ts'
 import { defaultSocketPath } from '../default-paths.ts'
 import { suggestionText } from '../../base/suggestions.ts'

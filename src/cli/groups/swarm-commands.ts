@@ -92,7 +92,7 @@ export const service: Group = {
     },
     inspect: {
       short: 'Display detailed information on one or more services',
-      load: async () => (await import('../commands/service/service-list.ts')).inspect,
+      load: async () => (await import('../commands/service/service-inspect.ts')).inspect,
     },
     logs: {
       short: 'Fetch the logs of a service or task',

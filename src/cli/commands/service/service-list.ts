@@ -1,4 +1,4 @@
-/** `skein service ls` and `skein service inspect` */
+/** `skein service ls` */
 import { FILTER_FLAG, FORMAT_FLAG, NO_TRUNC_FLAG, QUIET_FLAG } from '../../parser/command.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
@@ -6,11 +6,9 @@ import { parseFilters } from '../../flags/filters.ts'
 import { byName, imageText, shortId } from '../../output/human.ts'
 import { portsText } from '../../output/ports-text.ts'
 import { nextRunText } from '../../output/schedule-text.ts'
-import { serviceText } from '../../output/service-text.ts'
 import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
 import { printRows, type Row } from '../../output/table.ts'
 import { isRunInProgress } from '../../../api/problems/schedule-problems.ts'
-import { INSPECT_FLAGS, PRETTY_FLAG, inspectAll } from '../inspect.ts'
 import type { ServiceJson } from '../../../api/services/service-json.ts'
 import { pluralise } from '../../../base/wording.ts'
 
@@ -56,21 +54,6 @@ export async function printServices(
     ],
   })
   return rows.length
-}
-
-export const inspect: Command = {
-  usage: '[OPTIONS] SERVICE [SERVICE...]',
-  short: 'Display detailed information on one or more services',
-  minimum: 1,
-  flags: [...INSPECT_FLAGS, PRETTY_FLAG],
-  run(context, args) {
-    const api = new SwarmApi(context.client)
-    return inspectAll(context, args, {
-      load: (reference) => api.service(reference, { insertDefaults: 'true' }),
-      missing: (reference) => `Error: no such service: ${reference}`,
-      text: serviceText,
-    })
-  },
 }
 
 function serviceRow(service: ServiceJson, { full }: { readonly full: boolean }): Row {
