@@ -1,22 +1,39 @@
 /** Reflinks, with which files on XFS and Btrfs share their data until one of them is written. */
 import { constants } from 'node:fs'
-import { copyFile, writeFile } from 'node:fs/promises'
+import { copyFile, statfs, writeFile, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ignoreErrno } from '../base/errors.ts'
 import { StepSlices } from '../base/time-slices.ts'
 import { openFile } from '../host/files/rooted-files.ts'
-import { sharedExtents, type Extent } from '../host/system-calls.ts'
+import type { Extent } from '../host/system-calls.ts'
 import { walkTree, type FileBatch } from './scanning/tree-walk.ts'
 
 /** The unit of `st_blocks`. */
 const STAT_BLOCK_BYTES = 512
 const EXTENTS_PER_SLICE = 2_000
+/** XFS and Btrfs. Others, such as ZFS, may wait for seconds before they clone a file. */
+const CLONING_FILE_SYSTEMS = new Set([0x58_46_53_42, 0x91_23_68_3e])
+
+/**
+ * While a file has a clone, overwriting it takes new blocks. A running task's files are therefore
+ * cloned only if this share of their size is free.
+ */
+export const CLONE_HEADROOM = 0.1
+
+/** Whether cloning is worth trying. An old XFS, or a single file, may still refuse. */
+export async function mayClone(directory: string): Promise<boolean> {
+  return CLONING_FILE_SYSTEMS.has((await statfs(directory)).type >>> 0)
+}
+
+export function descriptorPath({ fd }: FileHandle): string {
+  return `/proc/self/fd/${fd}`
+}
 
 /** Returns false, after deleting `target`, if the file system cannot share the file's data. */
 export async function maybeClone(source: string, target: Buffer | string): Promise<boolean> {
   const cloning = copyFile(source, target, constants.COPYFILE_FICLONE_FORCE).then(() => true)
   const unsupported = ['ENOTSUP', 'EOPNOTSUPP', 'ENOTTY', 'ENOSYS', 'EINVAL', 'EXDEV']
-  return (await cloning.catch(ignoreErrno(...unsupported))) ?? false
+  return (await cloning.catch(ignoreErrno(...unsupported, 'ENOSPC', 'EDQUOT'))) ?? false
 }
 
 /** Leaves empty files in the directory. */
@@ -43,6 +60,8 @@ async function measure(
   trees: readonly string[],
   signal: AbortSignal,
 ): Promise<{ usedBytes: number; shared: Extent[] }> {
+  // `doctor` uses this module too, and a client may lack the library for system calls.
+  const { sharedExtents } = await import('../host/system-calls.ts')
   const result = { usedBytes: 0, shared: [] as Extent[] }
   const slices = new StepSlices(EXTENTS_PER_SLICE)
   const visit = async ({ directory, files }: FileBatch): Promise<void> => {

@@ -41,7 +41,7 @@ import { Repository } from './repository.ts'
 import type { NetworkSettings } from './restic-network.ts'
 import { STATE_FILE, expiredSnapshots, tagsOf, withLostBranches } from './snapshots.ts'
 import type { SavedVolume, Snapshot, SnapshotContent } from './snapshots.ts'
-import { stageVolumes, type StagedCopy, type StagingComponents } from './staging.ts'
+import { stageVolumes, watchSpace, type StagedCopy, type StagingComponents } from './staging.ts'
 import { discardTree, type CleanUpComponents } from '../../host/clean-ups.ts'
 
 const IN_MEMORY = /^(?:tmpfs|devtmpfs|ramfs|autofs)$/
@@ -93,7 +93,8 @@ export class BackupRunner {
 
   async run(backup: Backup, signal: AbortSignal): Promise<RunResult> {
     const { paths, clock, log, pairs } = this.#components
-    const opened = await this.open(backup, signal)
+    const lowSpace = new AbortController()
+    const opened = await this.open(backup, AbortSignal.any([signal, lowSpace.signal]))
     const { repository, settings } = opened
     const earlier = await this.#prepare(opened, backup)
     const { hostname, service, replica, site } = this.#ownerOf(backup)
@@ -103,6 +104,7 @@ export class BackupRunner {
     await mkdir(paths.staging, { recursive: true, mode: 0o700 })
     const isState = backup.serviceId === SWARM_STATE
     const staged = isState ? await this.#stageState(settings) : await this.#stage(backup, signal)
+    cleanUp.use(watchSpace(clock, staged, (error) => lowSpace.abort(error)))
     const { directory, pausedMs } = staged
     const standing = standingOf(pairs(), backup)
     const volumes = staged.volumes.map((volume) => withLostBranches(volume, earlier, standing))

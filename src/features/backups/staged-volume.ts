@@ -1,10 +1,11 @@
 /**
  * Copies a volume on its own node, so that restic can read one moment of it without a long pause.
  * Each pass of the copies' scanner writes the segments that have changed to a pool, which has one
- * file for each inode. After the final pass, the pool's files are moved into a tree.
+ * file for each inode. With reflinks, a large file is cloned into the pool instead, and not read.
+ * After the final pass, the pool's files are moved into a tree.
  */
 import { constants } from 'node:fs'
-import { chmod, lchown, mkdir, open, rename } from 'node:fs/promises'
+import { chmod, lchown, mkdir, open, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { PackedMap } from '../../base/packed-map.ts'
@@ -16,16 +17,20 @@ import { NO_ENTRIES } from '../../volumes/scanning/entry-list.ts'
 import type { Entry } from '../../volumes/scanning/entry.ts'
 import { SEGMENT_BYTES, byIndex, segmentLength } from '../../volumes/scanning/segments.ts'
 import { inodeKey } from '../../volumes/scanning/tree-listing.ts'
-import { VolumeScanner, type ScanOptions } from '../../volumes/scanning/volume-scanner.ts'
+import { VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
+import type { ClonedFile, ScanOptions } from '../../volumes/scanning/volume-scanner.ts'
+import { descriptorPath, maybeClone } from '../../volumes/shared-extents.ts'
 
 /** The space that is assumed for a file's inode and name. */
 const ENTRY_BYTES = 4_096
+const CLONE_SUFFIX = '.clone'
 
 interface StagingOptions {
   /** The volume's directory. */
   readonly source: string
   /** A directory that does not exist yet, on the file system of the tree. */
   readonly pool: string
+  readonly usesClones: boolean
   /** Called before bytes are written. @throws STORAGE_FULL */
   readonly claimSpace: (bytes: number) => Promise<void>
 }
@@ -56,8 +61,10 @@ export class StagedVolume {
   readonly #options: StagingOptions
   readonly #scanner: VolumeScanner
   readonly #written = new WrittenSegments()
-  /** The inode of each file of the last pass that has data, by path. */
-  #inodes = new PackedMap<string>()
+  /** The size of each inode's clone, or -1 if the last attempt to clone it has failed. */
+  readonly #cloneBytes = new PackedMap<number>()
+  /** The name in the pool of each file of the last pass that has data, by path. */
+  #names = new PackedMap<string>()
 
   private constructor(options: StagingOptions, scanner: VolumeScanner) {
     this.#options = options
@@ -71,22 +78,30 @@ export class StagedVolume {
     return new StagedVolume(options, await VolumeScanner.open(clock, paths))
   }
 
-  /** Brings the pool up to date, and returns the number of bytes that had changed. */
+  get hasClones(): boolean {
+    return this.#cloneBytes.size > 0
+  }
+
+  /** Brings the pool up to date, and returns the number of bytes that it has written. */
   async pass(options: Pick<ScanOptions, 'signal' | 'isUrgent'>): Promise<number> {
     let changedBytes = 0
-    const inodes = new PackedMap<string>()
+    const names = new PackedMap<string>()
     const listing = await this.#scanner.scan({
       ...options,
       onChange: async (bytes, segment, _before, inode) => {
         changedBytes += bytes.length
         await this.#write(inode, segment.index, bytes)
       },
-      onEntry({ path, segments }, file) {
-        if (segments.length > 0) inodes.set(path, inodeKey(file))
+      maybeClone: this.#options.usesClones ? this.#maybeClone.bind(this) : undefined,
+      onEntry: ({ path, segments }, file) => {
+        const inode = inodeKey(file)
+        // A file that has become small is read again, and its clone is outdated.
+        if (this.#cloneBytes.get(inode) === file.sizeBytes) names.set(path, inode + CLONE_SUFFIX)
+        else if (segments.length > 0) names.set(path, inode)
       },
     })
     this.entries = listing.entries
-    this.#inodes = inodes
+    this.#names = names
     return changedBytes
   }
 
@@ -113,6 +128,18 @@ export class StagedVolume {
       if (entry.type === 'directory') setAttributes(entry, await writer.locate(entry.path))
   }
 
+  async #maybeClone({ file, handle }: ClonedFile): Promise<boolean> {
+    const inode = inodeKey(file)
+    const path = join(this.#options.pool, inode + CLONE_SUFFIX)
+    await rm(path, { force: true })
+    const isCloned = await maybeClone(descriptorPath(handle), path)
+    if (isCloned || this.#cloneBytes.has(inode))
+      this.#cloneBytes.set(inode, isCloned ? file.sizeBytes : -1)
+    // The clone has the original's mode, which may forbid writing.
+    if (isCloned) await chmod(path, 0o600)
+    return isCloned
+  }
+
   async #write(inode: string, index: number, bytes: Buffer): Promise<void> {
     const path = join(this.#options.pool, inode)
     const position = index * SEGMENT_BYTES
@@ -129,16 +156,16 @@ export class StagedVolume {
 
   async #moveFile(entry: Entry, { directory, name }: FileLocation): Promise<void> {
     const target = Buffer.from(directory.at(name))
-    const inode = this.#inodes.get(entry.path)
-    if (inode !== undefined) {
+    const pooled = this.#names.get(entry.path)
+    if (pooled !== undefined) {
       const segments = byIndex(entry.segments)
       // The scanner leaves out a segment that has become zeros.
-      for (const index of this.#written.of(inode)) {
+      for (const index of this.#written.of(pooled)) {
         const length = segmentLength(index, entry.sizeBytes)
         if (length > 0 && !segments.has(index))
-          await this.#write(inode, index, Buffer.alloc(length))
+          await this.#write(pooled, index, Buffer.alloc(length))
       }
-      await rename(join(this.#options.pool, inode), target)
+      await rename(join(this.#options.pool, pooled), target)
     }
     await using file = await open(target, constants.O_WRONLY | constants.O_CREAT, 0o600)
     await file.truncate(entry.sizeBytes)

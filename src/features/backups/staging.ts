@@ -1,15 +1,18 @@
 /** Makes a local copy of a task's volumes as they were at one moment. */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Clock } from '../../base/clock.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { Lazy } from '../../base/lazy.ts'
 import { sizeText } from '../../formats/size-text.ts'
+import { bytesAboveReserve } from '../../host/disk-space.ts'
 import type { DiskSpace } from '../../host/reclaimer.ts'
 import { DiskReserve } from '../../image/storage/disk-reserve.ts'
 import type { LiveVolume } from './live-volume.ts'
 import type { SavedVolume } from './snapshots.ts'
 import { StagedVolume } from './staged-volume.ts'
 import type { VolumePauses } from '../../containers/volume-pauses.ts'
+import { CLONE_HEADROOM, mayClone } from '../../volumes/shared-extents.ts'
 import type { VolumeStore } from '../../volumes/volume-store.ts'
 
 /** Passes before the pause. They end early once one of them finds little that has changed. */
@@ -17,6 +20,7 @@ const PASSES_MAX = 3
 const SMALL_CHANGE_BYTES = 16 << 20
 /** Leaves room for what the volumes gain during the backup, and for restic's temporary files. */
 const GROWTH_FACTOR = 1.1
+const SPACE_CHECK_MS = 500
 
 export interface StagingComponents {
   readonly volumes: VolumeStore
@@ -41,6 +45,8 @@ export interface StagedCopy {
   readonly directory: string
   readonly volumes: readonly SavedVolume[]
   readonly pausedMs: number
+  /** Set if it has clones, which must be deleted once less than this is free. */
+  readonly freeBytesMin?: number | undefined
 }
 
 /** @throws STORAGE_FULL; ABORTED if a container started or stopped, or a volume was replaced */
@@ -48,24 +54,18 @@ export async function stageVolumes(
   components: StagingComponents,
   request: StagingRequest,
 ): Promise<StagedCopy> {
-  const { clock, volumes, diskSpace } = components
+  const { clock, volumes } = components
   const { names, directory, signal } = request
   const live = await volumes.exclusively(names, () => Promise.all(names.map(request.findLive)))
   const sizes = await Promise.all(live.map(({ volume }) => volumes.spaceUsedBy(volume)))
   const neededBytes = sizes.reduce((sum, size) => sum + size, 0)
-  if (neededBytes > (await diskSpace.reclaim(neededBytes * GROWTH_FACTOR, { signal }))) {
-    await request.removeKept?.(neededBytes)
-    if (neededBytes > (await diskSpace.reclaim(0, { signal }))) throw noSpaceError(neededBytes)
-  }
-  // The last pass pauses the containers, so it must not wait for room.
-  const reserve = new DiskReserve(directory)
-  const claimSpace = (bytes: number): Promise<void> =>
-    reserve.consume(bytes).catch((error: unknown) => {
-      throw isSwarmError(error, 'STORAGE_FULL') ? noSpaceError(neededBytes) : error
-    })
+  const usesClones = await mayClone(directory)
+  const space = new StagingSpace(components, request, neededBytes)
+  await space.prepare(usesClones)
+  const claimSpace = (bytes: number): Promise<void> => space.claim(bytes)
   const copies = await Promise.all(
     live.map(async ({ volume: { name, mountpoint: source }, id, branches }) => {
-      const options = { source, pool: join(directory, 'pools', name), claimSpace }
+      const options = { source, pool: join(directory, 'pools', name), usesClones, claimSpace }
       return { name, id, branches, staged: await StagedVolume.open(clock, options) }
     }),
   )
@@ -77,6 +77,7 @@ export async function stageVolumes(
   for (let pass = 0; pass < PASSES_MAX; pass++) {
     if ((await passAll(false)) < SMALL_CHANGE_BYTES) break
   }
+  space.mayWait = false
   const pausedMs = await volumes.exclusively(names, async () => {
     for (const { name, id } of copies) {
       if ((await request.findLive(name)).id === id) continue
@@ -86,13 +87,84 @@ export async function stageVolumes(
     const count = await components.pauses.whilePaused(names, async () => void (await passAll(true)))
     return count === 0 ? 0 : Math.ceil(clock.monotonicMs() - startMs)
   })
+  space.mayWait = true
   const trees = join(directory, 'volumes')
   await mkdir(trees)
   for (const { name, staged } of copies) await staged.buildTree(join(trees, name), signal)
   const saved = copies.map(({ name, id, branches, staged }) => {
     return { name, id, branches, sizeBytes: staged.entries.dataBytes }
   })
-  return { directory: trees, volumes: saved, pausedMs }
+  const hasClones = copies.some(({ staged }) => staged.hasClones)
+  const freeBytesMin = hasClones ? (neededBytes * CLONE_HEADROOM) / 4 : undefined
+  return { directory: trees, volumes: saved, pausedMs, freeBytesMin }
+}
+
+/**
+ * Clones take up space as the task overwrites its files, and must not fill its disk. Calls `onFull`
+ * if that is about to happen.
+ */
+export function watchSpace(
+  clock: Clock,
+  { directory, freeBytesMin }: StagedCopy,
+  onFull: (error: unknown) => void,
+): Disposable {
+  let timer: Timer | undefined
+  let isWatching = freeBytesMin !== undefined
+  const check = async (): Promise<void> => {
+    if ((await bytesAboveReserve(directory)) < (freeBytesMin ?? 0))
+      throw new SwarmError('STORAGE_FULL', 'the disk has become nearly full during the backup')
+    if (isWatching) timer = clock.after(SPACE_CHECK_MS, start)
+  }
+  const start = (): void => void check().catch((error: unknown) => isWatching && onFull(error))
+  if (isWatching) start()
+  return {
+    [Symbol.dispose]() {
+      isWatching = false
+      timer?.cancel()
+    },
+  }
+}
+
+/** Makes room for the copy. With clones, that is put off until much has to be written after all. */
+class StagingSpace {
+  /** False during the last pass, which pauses the containers. */
+  mayWait = true
+  readonly #components: StagingComponents
+  readonly #request: StagingRequest
+  readonly #sizeBytes: number
+  readonly #reserve: DiskReserve
+  readonly #roomForAll = new Lazy(() => this.#makeRoom(this.#sizeBytes - this.#writtenBytes))
+  #writtenBytes = 0
+
+  constructor(components: StagingComponents, request: StagingRequest, sizeBytes: number) {
+    this.#components = components
+    this.#request = request
+    this.#sizeBytes = sizeBytes
+    this.#reserve = new DiskReserve(request.directory)
+  }
+
+  /** @throws STORAGE_FULL */
+  prepare(usesClones: boolean): Promise<void> {
+    return usesClones ? this.#makeRoom(this.#sizeBytes * CLONE_HEADROOM) : this.#roomForAll.get()
+  }
+
+  /** @throws STORAGE_FULL */
+  async claim(bytes: number): Promise<void> {
+    this.#writtenBytes += bytes
+    if (this.mayWait && this.#writtenBytes > (this.#sizeBytes * CLONE_HEADROOM) / 2)
+      await this.#roomForAll.get()
+    await this.#reserve.consume(bytes).catch((error: unknown) => {
+      throw isSwarmError(error, 'STORAGE_FULL') ? noSpaceError(this.#sizeBytes) : error
+    })
+  }
+
+  async #makeRoom(bytes: number): Promise<void> {
+    const { diskSpace } = this.#components
+    const { signal } = this.#request
+    if (bytes <= (await diskSpace.reclaim(bytes * GROWTH_FACTOR, { signal }))) return
+    await this.#request.removeKept?.(bytes)
+    if (bytes > (await diskSpace.reclaim(0, { signal }))) throw noSpaceError(bytes)
+  }
 }
 
 function noSpaceError(bytes: number): SwarmError {

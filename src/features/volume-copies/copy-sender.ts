@@ -146,9 +146,12 @@ export class CopySender implements AsyncDisposable {
     this.#packs = []
     let pausedMs = 0
     if (!isFinal) await scanAll(false)
-    else if (this.#request.containers === 'pause')
+    else if (this.#request.containers === 'pause') {
+      if (!this.#hasStayedIdle())
+        for (const outgoing of this.#outgoing) await outgoing.prepareClones()
       pausedMs = await this.#whilePaused(() => scanAll(true), takenMs, signal)
-    else await this.#whileStopped(() => scanAll(false), takenMs)
+      for (const outgoing of this.#outgoing) await outgoing.readClones({ signal, onRead })
+    } else await this.#whileStopped(() => scanAll(false), takenMs)
     const summaries: VolumeSummary[] = []
     for (const outgoing of this.#outgoing) summaries.push(await outgoing.publish())
     this.#isHeld = this.#outgoing.every(({ manifest }) => manifest === undefined)

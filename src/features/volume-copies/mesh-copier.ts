@@ -33,8 +33,9 @@ export interface CopierComponents extends BaseComponents {
 }
 
 type CopyOptions = Parameters<VolumeCopier['copy']>[1] & {
+  readonly beforeSnapshot?: () => void
   /** Runs after the final pass. If it throws, nothing is installed. */
-  readonly afterSnapshot?: () => Promise<void>
+  readonly afterSnapshot?: (pausedMs: number) => Promise<void>
 }
 
 interface MeshCopyResult extends CopyResult {
@@ -68,11 +69,12 @@ export class MeshCopier implements VolumeCopier {
       await destination.run({ type: 'receive', ...subject, ...announced, fromNodeId, existing }),
     )
     await copyInRounds(source, destination, held)
+    options.beforeSnapshot?.()
     const snapshotMs = clock.monotonicMs()
     const takenMs = Math.floor(clock.wallMs())
     const final = await source.scan({ isFinal: true, takenMs, ...held })
     const { manifests, snapshots = [], ...figures } = final
-    await options.afterSnapshot?.()
+    await options.afterSnapshot?.(figures.pausedMs)
     const { sentBytes } = await destination.fetch({ manifests, isFinal: true })
     await destination.run({ type: 'build' }, 'install')
     if (containers === 'stopped') await source.run({ type: 'confirm', marks: false })

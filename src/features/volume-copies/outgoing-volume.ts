@@ -2,11 +2,13 @@
  * One volume on the source of a copy. Chunks are read from the volume itself, and are left out of a
  * pack if they have changed since the scan. Only the chunks that are new in the final pass are set
  * aside, in an unlinked file, so the space needed depends on the rate of change and not the size.
+ * With reflinks, that pass only clones the large files, and they are read after the pause.
  */
 import type { FileHandle } from 'node:fs/promises'
 import { SwarmError } from '../../base/errors.ts'
 import { PackedMap } from '../../base/packed-map.ts'
 import { StepSlices } from '../../base/time-slices.ts'
+import { syncFileSystems } from '../../host/files/durable-directory.ts'
 import { openUnlinkedFile } from '../../host/files/unlinked-file.ts'
 import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import { DiskReserve } from '../../image/storage/disk-reserve.ts'
@@ -28,6 +30,8 @@ import {
   readAt,
 } from '../../volumes/scanning/segments.ts'
 import type { Chunk, Segment } from '../../volumes/scanning/segments.ts'
+import { mayClone } from '../../volumes/shared-extents.ts'
+import { SnapshotClones } from './snapshot-clones.ts'
 import type { SourceVersion } from './source-version.ts'
 import { VolumeReader } from './volume-reader.ts'
 import type { Listing, ScanOptions, VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
@@ -56,6 +60,8 @@ export class OutgoingVolume implements AsyncDisposable {
   readonly #spoolOffsets = new PackedMap<number>()
   #spool: FileHandle | undefined
   #spoolBytes = 0
+  #usesClones = false
+  #clones: SnapshotClones | undefined
 
   constructor(
     volume: Volume,
@@ -81,6 +87,13 @@ export class OutgoingVolume implements AsyncDisposable {
     this.#earlyCheck = { result, cancel }
   }
 
+  /** A file is flushed when it is cloned, so this writes most of its data back before the pause. */
+  async prepareClones(): Promise<void> {
+    const { mountpoint } = this.volume
+    this.#usesClones = await mayClone(mountpoint)
+    if (this.#usesClones) await syncFileSystems([mountpoint])
+  }
+
   /**
    * With `setsAside`, keeps the chunks that the destination cannot have from an earlier scan.
    * `held` is the manifest that the destination's volume matches.
@@ -102,8 +115,18 @@ export class OutgoingVolume implements AsyncDisposable {
     // The previous listing need not stay in memory during the scan.
     this.#listing = NO_FILES
     this.manifest = undefined
-    const onChange = this.#setAside.bind(this)
-    this.#listing = await scanner.scan(setsAside ? { ...options, onChange } : options)
+    await this.#clones?.[Symbol.asyncDispose]()
+    const clones = this.#usesClones ? new SnapshotClones(this.#spoolDirectory) : undefined
+    this.#clones = clones
+    const keeping = { onChange: this.#setAside.bind(this), maybeClone: clones?.maybeAdd.bind(clones) }
+    this.#listing = await scanner.scan(setsAside ? { ...options, ...keeping } : options)
+  }
+
+  /** Call after the pause. */
+  async readClones(options: ScanOptions): Promise<void> {
+    await using clones = this.#clones
+    const reading = { ...options, onChange: this.#setAside.bind(this) }
+    this.#listing = await this.#scanner.readClones(this.#listing, clones?.files ?? [], reading)
   }
 
   /** Whether the volume has been scanned, and no file has been found to differ since. */
@@ -151,6 +174,7 @@ export class OutgoingVolume implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#earlyCheck?.cancel()
+    await this.#clones?.[Symbol.asyncDispose]()
     await this.#spool?.close()
     if (this.#omitted.size === 0) return
     // If the disk has damaged a file, its stamp is unchanged, and every later copy would fail too.

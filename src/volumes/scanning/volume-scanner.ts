@@ -38,6 +38,13 @@ export interface Listing extends Readonly<TreeCounts> {
   readonly entries: EntryList
 }
 
+/** An open file of the volume, or its clone. */
+export interface ClonedFile {
+  readonly path: string
+  readonly file: FileInfo
+  readonly handle: FileHandle
+}
+
 export interface ScanOptions extends Pick<ListOptions, 'onEntry'> {
   readonly signal: AbortSignal
   /** Set while containers are paused. The scan then does not wait for the disk to be flushed. */
@@ -50,6 +57,11 @@ export interface ScanOptions extends Pick<ListOptions, 'onEntry'> {
     before: Segment | undefined,
     inode: string,
   ) => Promise<void>
+  /**
+   * Is offered each large file that may have changed. If it returns true, the file is not read, and
+   * its segments are outdated until it is passed to `readClones`.
+   */
+  readonly maybeClone?: ((original: ClonedFile) => Promise<boolean>) | undefined
 }
 
 interface ScanPaths {
@@ -137,9 +149,8 @@ export class VolumeScanner {
   }
 
   async scan(options: ScanOptions): Promise<Listing> {
-    const before = (this.#stored ??= await loadScan(this.#paths.scanFile))
-    const settling = await Settling.begin(this.#clock, this.#paths.root, options)
-    const pass = { ...options, before, settling, buffer: Buffer.allocUnsafeSlow(SEGMENT_BYTES) }
+    const pass = await this.#beginPass(options)
+    const { before, settling } = pass
     const checksum = new TreeChecksum(
       settling.cutoffNs > this.#cutoffNs ? settling.cutoffNs : this.#cutoffNs,
       settling.isAhead,
@@ -163,6 +174,33 @@ export class VolumeScanner {
         select: (files) => settling.beforeRead(files.filter((file) => needsReading(file))),
       },
     )
+  }
+
+  /** Completes the listing of an urgent scan with the files that were cloned during it. */
+  async readClones(
+    listing: Listing,
+    clones: readonly ClonedFile[],
+    options: ScanOptions,
+  ): Promise<Listing> {
+    if (clones.length === 0) return listing
+    const pass = await this.#beginPass({ ...options, isUrgent: true })
+    const { files } = pass.before
+    const byPath = new Map<string, readonly Segment[]>()
+    for (const clone of clones) {
+      const inode = inodeKey(clone.file)
+      const segments = await readSegments(clone, files.get(inode), pass)
+      files.set(inode, { segments })
+      this.#isScanSaved = false
+      byPath.set(clone.path, segments)
+    }
+    const entries = new EntryListBuilder()
+    const slices = new StepSlices(FILES_PER_SLICE)
+    for (const entry of listing.entries) {
+      const segments = byPath.get(entry.path)
+      entries.add(segments === undefined ? entry : { ...entry, segments })
+      await slices.maybeYield()
+    }
+    return { ...listing, entries: entries.finish() }
   }
 
   /** Remembers the content of files that were just written, and that nothing else has open. */
@@ -206,6 +244,12 @@ export class VolumeScanner {
     if (!this.#isSummarySaved && proof !== undefined && summary !== undefined)
       await saveSummary(scanFile, { proof, summary })
     this.#isScanSaved = this.#isSummarySaved = true
+  }
+
+  async #beginPass(options: ScanOptions): Promise<Pass> {
+    const before = (this.#stored ??= await loadScan(this.#paths.scanFile))
+    const settling = await Settling.begin(this.#clock, this.#paths.root, options)
+    return { ...options, before, settling, buffer: Buffer.allocUnsafeSlow(SEGMENT_BYTES) }
   }
 
   async #update(
@@ -269,6 +313,17 @@ async function readLargeFile(
   await using handle = await openFile({ directory, name: file.name })
   if (handle === undefined || (await handle.stat({ bigint: true })).ino !== file.ino)
     return undefined
+  const open = { path: batch.prefix + file.name, file, handle }
+  const isCloned = file.sizeBytes > SMALL_FILE_BYTES && (await pass.maybeClone?.(open))
+  if (isCloned === true) return pass.settling.toScan(file, old?.segments ?? [])
+  return pass.settling.toScan(file, await readSegments(open, old, pass))
+}
+
+async function readSegments(
+  { file, handle }: ClonedFile,
+  old: FileScan | undefined,
+  pass: Pass,
+): Promise<ScannedSegment[]> {
   const earlier = byIndex(old?.segments)
   const segments: ScannedSegment[] = []
   for (const index of segmentsWithData(handle, file)) {
@@ -279,7 +334,7 @@ async function readLargeFile(
     if (isZero(bytes)) continue
     segments.push(await scanSegment({ file, index, bytes, before: earlier.get(index) }, pass))
   }
-  return pass.settling.toScan(file, segments)
+  return segments
 }
 
 async function scanSegment(

@@ -239,6 +239,8 @@ export class PrimarySide {
       {
         signal,
         onProgress: (progress) => void (this.#progress = progress),
+        // The source may read its clones for a long time, and requests in that time are not copied.
+        beforeSnapshot: () => void (this.#snapshots += 1),
         afterSnapshot: () => this.#afterSnapshot(),
       },
     )
@@ -254,7 +256,6 @@ export class PrimarySide {
   }
 
   async #afterSnapshot(): Promise<void> {
-    this.#snapshots += 1
     await this.#source.assertIntact()
   }
 
