@@ -57,6 +57,10 @@ export interface PairCopy {
   readonly count?: number | undefined
   /** On a primary: changes whenever a copy fixes the data that it will hold. */
   readonly snapshots?: number | undefined
+  /** On a primary: the real interval, and the share of time paused if that is too large. */
+  readonly pace?:
+    | { readonly intervalMs: number; readonly pausedShare?: number | undefined }
+    | undefined
   /** On a standby: whether the copy was long overdue when the primary was lost. */
   readonly isOld?: boolean | undefined
   /** On a deposed primary. It is checked while the verdict is `await-partner`. */

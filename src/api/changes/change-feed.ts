@@ -222,7 +222,9 @@ function sourceSummary(components: FeedComponents): SourceSummary {
 function identityOf(status: StatusReport): object {
   return {
     ...status,
-    Standbys: status.Standbys?.map(({ DataAgeSeconds: _age, ...standby }) => standby),
+    Standbys: status.Standbys?.map(
+      ({ DataAgeSeconds: _age, PausedPercent: _share, ...standby }) => standby,
+    ),
     Problems: status.Problems.map(({ Since: _since, ...problem }) => problem),
   }
 }

@@ -15,4 +15,8 @@ export interface StandbyJson {
   /** When the standby's last known copy was taken (RFC 3339). */
   readonly DataTakenAt?: string
   readonly DataAgeSeconds?: number
+  /** The current time between copies. By default, it grows with the pause that they need. */
+  readonly CopyIntervalSeconds?: number
+  /** The share of time for which copies pause the task. Present only if it is above 2%. */
+  readonly PausedPercent?: number
 }

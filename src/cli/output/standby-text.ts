@@ -9,5 +9,12 @@ export function standbyText(standby: StandbyJson): string {
   if (State === 'missing') return `${primary}; no standby`
   const noun = State === 'unknown' ? 'last known data' : 'data'
   const data = age === undefined ? '' : `, ${noun} ${formatGoDuration(age * 1e9)} old`
-  return `${primary}; standby on ${Node}: ${State}${data}`
+  return `${primary}; standby on ${Node}: ${State}${data}${paceText(standby)}`
+}
+
+function paceText({ CopyIntervalSeconds: seconds, PausedPercent: percent }: StandbyJson): string {
+  if (seconds === undefined) return ''
+  const interval = `, copied every ${formatGoDuration(seconds * 1e9)}`
+  if (percent === undefined) return interval
+  return `${interval}; warning: copies pause the task for ${percent}% of the time`
 }

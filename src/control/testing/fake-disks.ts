@@ -112,7 +112,7 @@ export class FakeDisks implements VolumeTransfers {
       }
       return kept
     })
-    return { ageMs: this.durationMs, sentBytes: 0, keptAs }
+    return { ageMs: this.durationMs, sentBytes: 0, pausedMs: 0, keptAs }
   }
 
   async inspect(

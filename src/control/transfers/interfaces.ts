@@ -14,6 +14,7 @@ export interface TransferRequest extends Route {
 export interface TransferResult {
   readonly ageMs: number
   readonly sentBytes: number
+  readonly pausedMs: number
   readonly keptAs: readonly string[]
 }
 

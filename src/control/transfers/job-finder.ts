@@ -20,7 +20,11 @@ const OVERDUE_MIN_MS = 600_000
 export type Job =
   | MoveStep
   /** The destination is empty until the job starts. */
-  | (Work & { readonly phase: 'scheduled'; readonly overdueAfterMs: number })
+  | (Work & {
+      readonly phase: 'scheduled'
+      readonly periodMs: number
+      readonly overdueAfterMs: number
+    })
   /** Asks a node whether it still has the copies that are recorded for it. */
   | (Work & { readonly phase: 'verifying' })
 
@@ -49,7 +53,7 @@ export function findJobs(store: StoreView, fromNodeId: string, present: Present)
     }
     const [records, volumes] = [group.map(({ record }) => record), volumesOf(group)]
     const key = ['scheduled', fromNodeId, ...volumes].join(' ')
-    const overdueAfterMs = Math.max(OVERDUE_MIN_MS, Math.min(...times.map((t) => t.periodMs)))
+    const periodMs = Math.min(...times.map((time) => time.periodMs))
     jobs.push({
       phase: 'scheduled',
       key,
@@ -57,7 +61,8 @@ export function findJobs(store: StoreView, fromNodeId: string, present: Present)
       fromNodeId,
       toNodeId: '',
       volumes,
-      overdueAfterMs,
+      periodMs,
+      overdueAfterMs: Math.max(OVERDUE_MIN_MS, periodMs),
     })
   }
   return { jobs: [...jobs, ...verifications(store, fromNodeId)], nextMs }

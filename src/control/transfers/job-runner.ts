@@ -28,6 +28,7 @@ import {
   storableError,
   type MoveStep,
 } from '../volumes/move-steps.ts'
+import { PAUSED_SHARE_MAX } from '../../store/specs/volume-failover.ts'
 import { hostnameOf } from '../volumes/move-text.ts'
 import type { TransferComponents } from './interfaces.ts'
 import type { Job } from './job-finder.ts'
@@ -108,8 +109,11 @@ export class JobRunner {
     const existing = this.#maySetAside() ? 'keep' : 'refuse'
     const containers = phase === 'final-copy' ? 'stopped' : 'pause'
     const request = { ...route, existing, containers, markSource } as const
-    const { ageMs, keptAs, sentBytes } = await transfers.copy(request, this.#options)
+    const { ageMs, keptAs, sentBytes, pausedMs } = await transfers.copy(request, this.#options)
     log.info({ ...route, phase, sentBytes, keptAs }, 'copied volumes')
+    const periodMs = this.#job.phase === 'scheduled' ? this.#job.periodMs : 0
+    if (periodMs > 0 && pausedMs > periodMs * PAUSED_SHARE_MAX)
+      log.warn({ ...route, pausedMs, periodMs }, 'scheduled copies are pausing a task too often')
     return { takenMs: snapshotTimeMs(clock, ageMs), keptAs, sentBytes }
   }
 

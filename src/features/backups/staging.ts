@@ -87,7 +87,6 @@ export async function stageVolumes(
     const count = await components.pauses.whilePaused(names, async () => void (await passAll(true)))
     return count === 0 ? 0 : Math.ceil(clock.monotonicMs() - startMs)
   })
-  space.mayWait = true
   const trees = join(directory, 'volumes')
   await mkdir(trees)
   for (const { name, staged } of copies) await staged.buildTree(join(trees, name), signal)
@@ -127,7 +126,7 @@ export function watchSpace(
 
 /** Makes room for the copy. With clones, that is put off until much has to be written after all. */
 class StagingSpace {
-  /** False during the last pass, which pauses the containers. */
+  /** False from the last pass on, which pauses the containers. */
   mayWait = true
   readonly #components: StagingComponents
   readonly #request: StagingRequest

@@ -50,6 +50,9 @@ export const SIDES_METHOD = meshMethod({
         // An age does not depend on the two nodes' clocks agreeing.
         copyAgeMs: absentOr(age),
         copyError: absentOr(text),
+        pace: absentOr(
+          z.object({ intervalMs: age, pausedShare: absentOr(z.number().min(0).max(1)) }),
+        ),
         keptAs,
         removal: absentOr(text),
         isCopyOld: absentOr(z.boolean()),

@@ -61,6 +61,7 @@ export class SideSurvey {
       obstacle: obstacle && shorten(obstacle),
       copyAgeMs: shownAgeMs(copy, clock.monotonicMs()),
       copyError: copy.error && shorten(copy.error),
+      pace: copy.pace,
       keptAs: (copy.keptAs ?? []).slice(-KEPT_MAX),
       removal: copy.removal && shorten(copy.removal),
       isCopyOld: copy.isOld,

@@ -82,6 +82,7 @@ export function pairReport(context: SlotContext, live: LivePair): SlotReport {
       DataTakenAt: wallTimeText(Math.round((nowMs - ageMs) / 1000) * 1000),
       DataAgeSeconds: Math.round(ageMs / 1000),
     }),
+    ...paceOf(live),
   }
   const dependsOn = [live.standby.nodeId]
   const findings = [
@@ -128,6 +129,18 @@ function standbyState({
     }
   if (side.obstacle !== undefined) return { State: 'not ready', Reason: side.obstacle }
   return { State: side.mayRun ? 'taking over' : 'ready', Reason: '' }
+}
+
+function paceOf({
+  turn,
+  primary: { side },
+}: LivePair): Pick<StandbyJson, 'CopyIntervalSeconds' | 'PausedPercent'> {
+  if (side?.pace === undefined || !side.isCurrent || side.turn < turn) return {}
+  const { intervalMs, pausedShare } = side.pace
+  return {
+    CopyIntervalSeconds: Math.ceil(intervalMs / 1000),
+    ...(pausedShare !== undefined && { PausedPercent: Math.ceil(pausedShare * 100) }),
+  }
 }
 
 function dataAgeMs(live: LivePair): number | undefined {

@@ -104,6 +104,18 @@ test('a waiting standby is described, but is neither listed nor counted', async 
   t.is(serviceCounts(store, at(store.list('services'), 0)).runningTasks, 1)
 })
 
+test('the real interval is shown, and too many pauses are a warning but not a problem', async (t) => {
+  const { status } = site()
+  const line = 'web.1 is running on host-a; standby on host-b: ready, data 12s old, copied every'
+  t.deepEqual(await status({ a: { ...PRIMARY, pace: { intervalMs: 90_000 } }, b: WAITING }), [
+    `${line} 1m30s`,
+  ])
+  const pace = { intervalMs: 5_000, pausedShare: 0.065 }
+  t.deepEqual(await status({ a: { ...PRIMARY, pace }, b: WAITING }), [
+    `${line} 5s; warning: copies pause the task for 7% of the time`,
+  ])
+})
+
 test('a takeover that the store has not seen is shown, and is announced once', async (t) => {
   const { status, shown, events } = site()
   await status({ a: PRIMARY, b: WAITING })

@@ -16,4 +16,12 @@ export const volumeCopies: CliFeature = {
       },
     },
   },
+  doctorChecks: [
+    {
+      name: 'reflinks',
+      order: 5,
+      run: async (name, _clock, dataDirectory) =>
+        (await import('./doctor-check.ts')).checkReflinks(name, dataDirectory),
+    },
+  ],
 }

@@ -37,6 +37,8 @@ const schemas = {
     /** The snapshots that it has received in this turn, and the names of the untouched ones. */
     held: pairVolumes(),
     unchanged: volumes(),
+    /** Release 0.4.0 ignores `stretchedMs`, and does not set this. */
+    allowsStretching: z.boolean().optional(),
     keptAs: volumes(),
   }),
   inspectResult: z.array(z.enum(['copy', 'other', 'missing'])).max(VOLUMES_MAX),

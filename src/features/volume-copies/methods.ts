@@ -139,7 +139,13 @@ export const PAIR_METHOD = meshMethod({
         z.object({ type: z.literal('offer'), image: z.string(), specVersion: count() }),
         z.object({ type: z.literal('session'), request: COPY_METHOD.request() }),
         /** The primary's volumes equalled these snapshots `ageMs` ago. */
-        z.object({ type: z.literal('confirm'), volumes: pairVolumes(), ageMs: count() }),
+        z.object({
+          type: z.literal('confirm'),
+          volumes: pairVolumes(),
+          ageMs: count(),
+          /** The time until the next copy, if it is longer than the service's interval. */
+          stretchedMs: count().optional(),
+        }),
         z.object({
           type: z.literal('failure'),
           error: z.string().max(ERROR_LENGTH_MAX),

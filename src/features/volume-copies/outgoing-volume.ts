@@ -118,7 +118,10 @@ export class OutgoingVolume implements AsyncDisposable {
     await this.#clones?.[Symbol.asyncDispose]()
     const clones = this.#usesClones ? new SnapshotClones(this.#spoolDirectory) : undefined
     this.#clones = clones
-    const keeping = { onChange: this.#setAside.bind(this), maybeClone: clones?.maybeAdd.bind(clones) }
+    const keeping = {
+      onChange: this.#setAside.bind(this),
+      maybeClone: clones?.maybeAdd.bind(clones),
+    }
     this.#listing = await scanner.scan(setsAside ? { ...options, ...keeping } : options)
   }
 

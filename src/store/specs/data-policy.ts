@@ -7,7 +7,8 @@
 import { MOVE, PIN, VOLUMES_LABEL, copySchedule, isPinned, movesVolumes } from './service-labels.ts'
 import type { Labels } from './spec.ts'
 import { REMOVE_KEPT_LABEL, STANDBY_LABEL, wantsStandby } from './standby.ts'
-import { COPY_AGE_LABEL, copyIntervalMs, failoverDelayMs, maxCopyAgeMs } from './volume-failover.ts'
+import { COPY_AGE_LABEL, failoverDelayMs, maxCopyAgeMs } from './volume-failover.ts'
+import { copyIntervalMaxMs, copyIntervalMs } from './volume-failover.ts'
 
 export const PIN_SETTING = `${VOLUMES_LABEL}=${PIN}`
 export const MOVE_SETTING = `${VOLUMES_LABEL}=${MOVE}`
@@ -32,6 +33,8 @@ export interface DataPolicy {
   readonly hasStandby: boolean
   /** How often the primary of a pair copies the volumes to its standby. */
   readonly standbyIntervalMs: number
+  /** The longest interval to which the primary may slow down, if its copies need long pauses. */
+  readonly standbyIntervalMaxMs: number
   /** Whether a standby may remove old kept volumes if a copy does not fit. */
   readonly removesKept: boolean
 }
@@ -81,6 +84,7 @@ export function dataPolicy<T extends Labelled>(
     copySchedule: copySchedule(spec.Labels),
     hasStandby: standby !== undefined,
     standbyIntervalMs: copyIntervalMs(spec.Labels),
+    standbyIntervalMaxMs: copyIntervalMaxMs(spec.Labels),
     removesKept: labels.every((each) => each?.[REMOVE_KEPT_LABEL] !== 'off'),
   }
 }

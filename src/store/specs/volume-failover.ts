@@ -13,6 +13,9 @@ export const COPY_AGE_LABEL = 'skein.volumes.max-copy-age'
 export const COPY_INTERVAL_LABEL = 'skein.standby.copy-interval'
 const COPY_INTERVAL_DEFAULT_MS = 60_000
 
+/** Copies that pause a task for more than this share of the time cause a warning. */
+export const PAUSED_SHARE_MAX = 0.02
+
 /** Keeps a delay within the range of a timer, which is about 24 days. */
 const DURATION_MAX_MS = 7 * 24 * 3_600_000
 const DURATION_MIN_MS = 1_000
@@ -34,6 +37,12 @@ export function failoverDelayMs(labels: Labels | undefined): number {
 export function copyIntervalMs(labels: Labels | undefined): number {
   const intervalMs = parseFailoverMs(labels?.[COPY_INTERVAL_LABEL] ?? '')
   return Math.min(intervalMs ?? COPY_INTERVAL_DEFAULT_MS, maxCopyAgeMs(labels) / 2)
+}
+
+/** Only the default interval may be lengthened to spare the task pauses. */
+export function copyIntervalMaxMs(labels: Labels | undefined): number {
+  const intervalMs = parseFailoverMs(labels?.[COPY_INTERVAL_LABEL] ?? '')
+  return Math.min(intervalMs ?? DURATION_MAX_MS, maxCopyAgeMs(labels) / 2)
 }
 
 export function maxCopyAgeMs(labels: Labels | undefined): number {

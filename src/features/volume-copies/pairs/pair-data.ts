@@ -230,7 +230,7 @@ export class PairData {
     if (copy.state !== 'current') return copy
     if (ageMs <= limitMs + graceMs) {
       const hasJustStarted = this.#components.clock.monotonicMs() - this.#startedMs < FIRST_COPY_MS
-      if (hasJustStarted || ageMs <= this.policy.standbyIntervalMs + OVERDUE_MS) return copy
+      if (hasJustStarted || ageMs <= this.#intervalMs() + OVERDUE_MS) return copy
       const isConnected = this.#local.partner !== undefined
       const cause = isConnected ? "the primary's task is healthy" : 'the two nodes are connected'
       return { ...copy, error: `the next copy is overdue; check that ${cause}` }
@@ -242,11 +242,15 @@ export class PairData {
 
   /** `graceMs` does not count towards the age. */
   isOld(graceMs: number): boolean {
-    return this.#ageMs() - graceMs > this.policy.standbyIntervalMs + OLD_MS
+    return this.#ageMs() - graceMs > this.#intervalMs() + OLD_MS
   }
 
   /** Notes that both nodes had these volumes `ageMs` ago. */
-  async onCopied(turn: number, volumes: readonly PairVolume[], ageMs: number): Promise<void> {
+  async onCopied(
+    turn: number,
+    volumes: readonly PairVolume[],
+    { ageMs, stretchedMs }: { readonly ageMs: number; readonly stretchedMs?: number | undefined },
+  ): Promise<void> {
     const { clock } = this.#components
     const wallMs = Math.floor(clock.wallMs() - ageMs)
     this.#taken = { wallMs, monotonicMs: clock.monotonicMs() - ageMs }
@@ -256,8 +260,9 @@ export class PairData {
     const lagMaxMs = this.#local.isPrimary ? Infinity : OLD_MS / 2
     const isRecent =
       Math.abs(wallMs - takenMs) < Math.min(lagMaxMs, this.policy.maxCopyAgeMs * STORED_AGE_SHARE)
-    if (isRecent && removal === this.removal && isDeepStrictEqual(stored, { turn, volumes })) return
-    await this.save({ turn, volumes, takenMs: wallMs })
+    const copy = { turn, volumes, ...(stretchedMs !== undefined && { stretchedMs }) }
+    if (isRecent && removal === this.removal && isDeepStrictEqual(stored, copy)) return
+    await this.save({ ...copy, takenMs: wallMs })
   }
 
   /**
@@ -292,6 +297,11 @@ export class PairData {
       if (!isSwarmError(error, 'STORAGE_FULL')) throw error
       log.warn({ pair: id, err: error }, "could not store the state of a standby's copy")
     }
+  }
+
+  #intervalMs(): number {
+    const { standbyIntervalMs: minMs, standbyIntervalMaxMs: maxMs } = this.policy
+    return Math.max(minMs, Math.min(this.record?.stretchedMs ?? 0, maxMs))
   }
 
   #ageMs(): number {

@@ -13,6 +13,8 @@ export interface PairRecord {
   readonly volumes: readonly PairVolume[]
   /** A wall-clock time at which both nodes had the same data. Set by the turn's first copy. */
   readonly takenMs?: number | undefined
+  /** The time from that copy to the next one, if it is longer than the service's interval. */
+  readonly stretchedMs?: number | undefined
   /** Describes the last removal of kept volumes, while it is being reported. */
   readonly removal?: string | undefined
 }
@@ -21,6 +23,7 @@ const schema = z.object({
   turn: count(),
   volumes: pairVolumes(),
   takenMs: z.number().optional(),
+  stretchedMs: count().optional(),
   removal: z.string().optional(),
 })
 

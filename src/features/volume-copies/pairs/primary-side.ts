@@ -6,12 +6,14 @@ import { SwarmError, errorText, isSwarmError, preconditionError } from '../../..
 import { hostnameOf } from '../../../control/volumes/move-text.ts'
 import { formatVolumes } from '../../../control/model/task-volumes.ts'
 import type { RequestOptions } from '../../../mesh/interfaces.ts'
+import type { DataPolicy } from '../../../store/specs/data-policy.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
 import type { CopyProgress } from '../interfaces.ts'
 import { MeshCopier } from '../mesh-copier.ts'
 import { decodeMessage, type Message, type PairRequest } from '../messages.ts'
 import { ERROR_LENGTH_MAX, PAIR_METHOD, VOLUMES_MAX } from '../methods.ts'
 import type { PairVolume, RefreshStatus } from '../methods.ts'
+import { CopyPace } from './copy-pace.ts'
 import type { PairComponents, PairData } from './pair-data.ts'
 import { PairSource } from './pair-source.ts'
 
@@ -23,6 +25,8 @@ const FULL_RETRY_MAX_MS = 300_000
 const REQUEST_TIMEOUT_MS = 60_000
 /** The two nodes learn of a change at different times, so a few failures are normal. */
 const QUIET_FAILURES = 3
+/** Release 0.4.0 reports a copy as overdue after eleven minutes. */
+const OLD_STANDBY_INTERVAL_MAX_MS = 8 * 60_000
 const TRANSIENT_CODES = ['UNAVAILABLE', 'UNIMPLEMENTED', 'ABORTED', 'NOT_SWARM_MEMBER'] as const
 
 type Body = PairRequest['body']
@@ -33,6 +37,10 @@ export class PrimarySide {
   readonly #data: PairData
   readonly #source: PairSource
   readonly #turn: number
+  readonly #pace = new CopyPace()
+  /** When the last pass that paused the task began, on the monotonic clock. */
+  #pausingPassMs = -Infinity
+  #hasWarned = false
   #attempt = new AbortController()
   /** The last task to open the volumes, once it has been healthy. */
   #writer: Task | undefined
@@ -74,7 +82,13 @@ export class PrimarySide {
     const { takenMs, takenMonotonicMs } = state === 'missing' ? {} : data
     const [keptAs, isCopying] = [this.#standby?.keptAs, this.#finalCopy?.isPending]
     const progress = { newlyKept: this.#newlyKept, snapshots: this.#snapshots, granted, isCopying }
-    return { state, takenMs, takenMonotonicMs, error: this.#error ?? error, keptAs, ...progress }
+    const limits = this.#limits()
+    const pace = {
+      intervalMs: this.#pace.intervalMs(limits),
+      pausedShare: this.#pace.excessiveShare(limits),
+    }
+    const times = { takenMs, takenMonotonicMs, pace }
+    return { state, ...times, error: this.#error ?? error, keptAs, ...progress }
   }
 
   /** Describes the first copy that begins after `sinceMs`. @throws FAILED_PRECONDITION */
@@ -103,9 +117,10 @@ export class PrimarySide {
     this.#request = request
     const hasBecomeStuck = this.#followStuck(isStuck === true && verdict === 'run')
     const before = this.#situation
-    const intervalMs = this.#data.policy.standbyIntervalMs
+    const { standbyIntervalMs, standbyIntervalMaxMs } = this.#data.policy
+    const intervals = [standbyIntervalMs, standbyIntervalMaxMs]
     const finalCopy = request && [request, task?.id]
-    this.#situation = [verdict, finalCopy, partner?.turn, this.#writer?.id, intervalMs].join()
+    this.#situation = [verdict, finalCopy, partner?.turn, this.#writer?.id, intervals].join()
     return hasBecomeStuck || before !== this.#situation
   }
 
@@ -134,17 +149,36 @@ export class PrimarySide {
     try {
       if (this.#data.fixedState() === undefined) await this.#maybeCopy(signal)
       // However slow the copies are, the task gets some time without one.
-      return Math.max(intervalMs / 2, startMs + intervalMs - clock.monotonicMs())
+      return Math.max(intervalMs / 2, this.#untilNextMs(startMs))
     } catch (error) {
       if (signal.aborted) return RETRY_MIN_MS
       const retryMs = this.#countFailure(error, intervalMs)
       if (isTransient(error) && this.#failures <= QUIET_FAILURES) return retryMs
       if (finalCopy !== undefined) finalCopy.isPending = false
       await this.#report(error, signal)
-      return retryMs
+      // A copy that keeps failing after its pause must not pause the task more than one that works.
+      const isRoutine = this.#request === undefined && finalCopy === undefined
+      const isStretched = this.#stretchedMs() !== undefined && this.#pausingPassMs === startMs
+      return isRoutine && isStretched ? Math.max(retryMs, this.#untilNextMs(startMs)) : retryMs
     } finally {
       this.#progress = undefined
     }
+  }
+
+  #limits(): DataPolicy {
+    const { policy } = this.#data
+    if (this.#standby?.allowsStretching === true) return policy
+    const maxMs = Math.min(policy.standbyIntervalMaxMs, OLD_STANDBY_INTERVAL_MAX_MS)
+    return { ...policy, standbyIntervalMaxMs: maxMs }
+  }
+
+  #untilNextMs(startMs: number): number {
+    return startMs + this.#pace.intervalMs(this.#limits()) - this.#components.clock.monotonicMs()
+  }
+
+  #stretchedMs(): number | undefined {
+    const intervalMs = this.#pace.intervalMs(this.#limits())
+    return intervalMs > this.#data.policy.standbyIntervalMs ? Math.ceil(intervalMs) : undefined
   }
 
   /** Returns whether the task has just become stuck. */
@@ -201,12 +235,13 @@ export class PrimarySide {
     const copied =
       (mayBeEqual ? await this.#ifUnchanged(held, signal) : undefined) ??
       (await this.#transfer(names, signal))
-    await this.#exchange({ type: 'confirm', ...copied }, signal)
+    const timing = { ageMs: copied.ageMs, stretchedMs: this.#stretchedMs() }
+    await this.#exchange({ type: 'confirm', ...copied, ...timing }, signal)
     signal.throwIfAborted()
     const volumes = data.names.flatMap((name) => {
       return copied.volumes.find((volume) => volume.name === name) ?? data.recorded(name) ?? []
     })
-    await data.onCopied(this.#turn, volumes, copied.ageMs)
+    await data.onCopied(this.#turn, volumes, timing)
   }
 
   async #ifUnchanged(held: PairVolume[], signal: AbortSignal): Promise<Copied | undefined> {
@@ -214,6 +249,8 @@ export class PrimarySide {
     const startMs = clock.monotonicMs()
     this.#snapshots += 1
     for (const volume of held) if (!(await this.#source.equals(volume, signal))) return undefined
+    // A pass on request must not cut short the interval that follows a pause.
+    if (this.#untilNextMs(this.#pausingPassMs) <= 0) this.#pace.add(0)
     return { volumes: held, ageMs: Math.ceil(clock.monotonicMs() - startMs) }
   }
 
@@ -241,7 +278,7 @@ export class PrimarySide {
         onProgress: (progress) => void (this.#progress = progress),
         // The source may read its clones for a long time, and requests in that time are not copied.
         beforeSnapshot: () => void (this.#snapshots += 1),
-        afterSnapshot: () => this.#afterSnapshot(),
+        afterSnapshot: (pausedMs) => this.#afterSnapshot(pausedMs),
       },
     )
     if (keptAs.length > 0) log.warn({ pair: pair.id, keptAs }, 'the standby has kept diverged data')
@@ -255,7 +292,15 @@ export class PrimarySide {
     return { volumes, ageMs }
   }
 
-  async #afterSnapshot(): Promise<void> {
+  async #afterSnapshot(pausedMs: number): Promise<void> {
+    this.#pace.add(pausedMs)
+    this.#pausingPassMs = this.#passMs
+    const pausedShare = this.#pace.excessiveShare(this.#limits())
+    if (pausedShare !== undefined && !this.#hasWarned) {
+      const fields = { pair: this.#data.local.pair.id, pausedMs, pausedShare }
+      this.#components.log.warn(fields, 'copies to a standby are pausing the task too often')
+      this.#hasWarned = true
+    }
     await this.#source.assertIntact()
   }
 

@@ -163,7 +163,7 @@ export class StandbySide {
     }
   }
 
-  async #onConfirm({ volumes, ageMs }: Body<'confirm'>): Promise<Message<'standbyState'>> {
+  async #onConfirm({ volumes, ...timing }: Body<'confirm'>): Promise<Message<'standbyState'>> {
     const data = this.#data
     await data.refresh('ensure')
     this.#assertStandingBy()
@@ -173,7 +173,7 @@ export class StandbySide {
         throw preconditionError(`volume ${name} has changed since it was copied`)
     }
     const copied = volumes.map((volume) => ({ ...volume, hasFiles: data.hasFiles(volume.name) }))
-    await data.onCopied(this.#turn, copied, ageMs)
+    await data.onCopied(this.#turn, copied, timing)
     this.#failure = undefined
     return this.#describe()
   }
@@ -206,6 +206,7 @@ export class StandbySide {
       wanted: [...names],
       held,
       unchanged: unchanged.map(({ name }) => name),
+      allowsStretching: true,
       keptAs: data.keptAs.slice(-VOLUMES_MAX),
     }
   }

@@ -45,6 +45,11 @@ export class CopyNodes implements AsyncDisposable {
   beforePack: (request: PackRequest) => unknown = () => undefined
   /** The number of times that a source has paused its containers. */
   pauses = 0
+  /** How long each pause seems to take. With 0, no container is running. */
+  pauseMs = 0
+  /** Runs the final pass, during which the containers would be paused. */
+  aroundPause = (work: () => Promise<void>): Promise<void> => work()
+  #pausedMs = 0
   readonly #nodes = new Map<string, TestNode>()
 
   /** Starts the nodes `a` and `b`, optionally with data directories on other disks. */
@@ -79,15 +84,18 @@ export class CopyNodes implements AsyncDisposable {
     const diskSpace = new Reclaimer(SYSTEM, directory)
     const copies = await NodeCopies.open({
       ...SYSTEM,
+      clock: { ...systemClock, monotonicMs: () => systemClock.monotonicMs() + this.#pausedMs },
       volumes,
       diskSpace,
       peers: this.network.node(name),
       access: { index: 0 },
       waitForIndex: () => Promise.resolve(),
       pauses: {
-        whilePaused: (_, work) => {
+        whilePaused: async (_, work) => {
           this.pauses += 1
-          return work().then(() => 0)
+          await this.aroundPause(work)
+          this.#pausedMs += this.pauseMs
+          return Math.sign(this.pauseMs)
         },
       },
       mesh,
