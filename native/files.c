@@ -29,6 +29,9 @@
 #define READS_CONTENT 2
 #define NO_CONTENT UINT32_MAX
 
+/* A system call of Linux 6.13, with this number on x86-64 and ARM64. It is four times as fast as a path in /proc. */
+#define LISTXATTRAT 465
+
 /* An inspection ends once it has this many files or bytes. */
 #define BATCH_FILES 256
 #define BATCH_BYTES (512u << 10)
@@ -236,13 +239,27 @@ static bool append_file(struct inspection *inspection, const char *name, int pin
   return is_read;
 }
 
+/*
+ * Most files have no attributes, and then need not be pinned. If the name has been replaced since its
+ * status was read, that file has a new ctime, so no later scan trusts this result.
+ */
+static bool may_have_xattrs(const struct inspection *inspection, int directory, const char *name) {
+  if (!(inspection->flags & READS_XATTRS)) return false;
+  long bytes = syscall(LISTXATTRAT, directory, name, AT_SYMLINK_NOFOLLOW, NULL, (size_t)0);
+  if (bytes >= 0) return bytes > 0;
+  char path[32 + NAME_MAX];
+  int length = snprintf(path, sizeof path, "/proc/self/fd/%d/%s", directory, name);
+  return length < 0 || (size_t)length >= sizeof path || llistxattr(path, NULL, 0) != 0;
+}
+
 /* Returns false if the batch must end before this file. */
 static bool inspect_file(struct inspection *inspection, int directory, const char *name) {
   size_t start = inspection->output->bytes;
   if (start >= (inspection->has_directory ? PARENT_BATCH_BYTES : BATCH_BYTES)) return false;
   struct stat status;
   bool is_appended;
-  if (inspection->flags == 0 && stat_at(directory, name, &status) == 0 && !S_ISLNK(status.st_mode)) {
+  if (!(inspection->flags & READS_CONTENT) && stat_at(directory, name, &status) == 0 && !S_ISLNK(status.st_mode) &&
+      !may_have_xattrs(inspection, directory, name)) {
     is_appended = append_status(inspection, name, &status) && append_number(inspection->output, NO_CONTENT) &&
                   append_number(inspection->output, 0);
   } else {

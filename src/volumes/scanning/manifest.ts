@@ -26,6 +26,7 @@ export const ROOT_PATH = '.'
 
 const ENTRIES_PER_SLICE = 500
 
+const compiledEntrySchema = z.compile(entrySchema)
 const headerSchema = z.object({ labels: z.record(z.string(), z.string()).optional() })
 
 export interface Manifest {
@@ -62,7 +63,7 @@ export async function decodeManifest(pieces: Parameters<typeof linesOf>[0]): Pro
   for await (const lines of linesOf(pieces)) {
     for (const line of lines) {
       if (header === undefined) header = parseLine(headerSchema, line)
-      else await add(parseLine(entrySchema, line))
+      else await add(parseLine(compiledEntrySchema, line))
     }
   }
   if (entries.length === 0) throw invalidManifest('it has no root directory')

@@ -75,6 +75,12 @@ interface Pass extends ScanOptions {
   readonly buffer: Buffer
 }
 
+interface UpdateOptions extends ListOptions {
+  readonly checksum: TreeChecksum
+  /** The files that `select` has found to be unchanged, until they are listed. */
+  readonly unchanged?: Map<FileInfo, FileScan>
+}
+
 /** Returns undefined if the file has vanished. */
 type ScanFile = (
   file: FileInfo,
@@ -156,11 +162,16 @@ export class VolumeScanner {
       settling.isAhead,
     )
     const stampOf = (file: FileInfo): string => markedStamp(file, settling.isAhead(file))
-    const needsReading = (file: FileInfo): boolean =>
-      checksum.isRecent(file) ||
-      (file.type === 'file' &&
-        file.sizeBytes <= SMALL_FILE_BYTES &&
-        before.files.get(inodeKey(file))?.stamp !== stampOf(file))
+    const unchanged = new Map<FileInfo, FileScan>()
+    const needsReading = (file: FileInfo): boolean => {
+      if (checksum.isRecent(file)) return true
+      if (file.type !== 'file' || file.sizeBytes > SMALL_FILE_BYTES) return false
+      const old = before.files.get(inodeKey(file))
+      if (old?.stamp !== stampOf(file)) return true
+      // Only the first name of a file is looked up again, so the others would stay in the map.
+      if (file.nlink === 1) unchanged.set(file, old)
+      return false
+    }
     return await this.#update(
       (file, old, batch) => {
         if (old?.stamp === stampOf(file)) return old
@@ -169,6 +180,7 @@ export class VolumeScanner {
       },
       {
         checksum,
+        unchanged,
         signal: options.signal,
         onEntry: options.onEntry,
         select: (files) => settling.beforeRead(files.filter((file) => needsReading(file))),
@@ -254,7 +266,7 @@ export class VolumeScanner {
 
   async #update(
     scanFile: ScanFile,
-    { checksum, ...options }: ListOptions & { readonly checksum: TreeChecksum },
+    { checksum, unchanged, ...options }: UpdateOptions,
   ): Promise<Listing> {
     const before = this.#stored ?? emptyScan()
     const files = new ScannedFiles()
@@ -262,6 +274,12 @@ export class VolumeScanner {
     let unprovenFiles = 0
     const segmentsOf = (file: FileInfo, batch: FileBatch): Segments | Promise<Segments> => {
       const inode = inodeKey(file)
+      const same = unchanged?.get(file)
+      if (same !== undefined) {
+        unchanged?.delete(file)
+        files.set(inode, same)
+        return same.segments
+      }
       const old = before.files.get(inode)
       const record = (scan: FileScan | undefined): Segments => {
         if (scan === undefined || (scan.stamp === undefined && !checksum.isRecent(file)))
