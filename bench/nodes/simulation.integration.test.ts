@@ -4,6 +4,7 @@ import { TEST_SEED } from '../../src/base/testing/seed.ts'
 import { SERVER_CPU } from '../../src/mesh/testing/simulation/simulated-process.ts'
 import { PHASES, runPhase } from './simulation-scenario.ts'
 import { SimulatedSwarm } from '../../src/cluster/testing/simulation/simulated-swarm.ts'
+import { callAcrossSites, separateSites } from './nat-scenario.ts'
 import { SITE_PHASES, nodesForSites } from './site-scenario.ts'
 
 test.serial('a simulated swarm survives dead nodes, a partition and a mass reboot', async (t) => {
@@ -25,6 +26,30 @@ test.serial('simulated sites keep their replicas through outages and an election
   for (const phase of SITE_PHASES) {
     await t.notThrowsAsync(runPhase(swarm, phase), `seed ${TEST_SEED}: ${phase.name}`)
   }
+})
+
+test.serial('all workers behind NAT call each other, and then release their links', async (t) => {
+  const cpus = { managerCpu: SERVER_CPU, workerCpu: SERVER_CPU }
+  const nodes = nodesForSites(4)
+  using swarm = new SimulatedSwarm({ seed: TEST_SEED, nodes, latencyMs: 0.5, ...cpus })
+  const { network, rng, simulation } = swarm
+  separateSites(
+    network,
+    swarm.workers.map(({ ip }) => ip),
+  )
+  await runPhase(swarm, at(PHASES, 0))
+  const workers = swarm.workers.map(({ ip, member }) => {
+    return { ip, mesh: defined(member, 'a member').mesh }
+  })
+  const run = async () => {
+    const { callsMs } = await callAcrossSites(network, workers, { rng, count: Infinity })
+    t.is(callsMs.length, (12 * 9) / 2)
+    const handshakes = new Map(swarm.counters.handshakes)
+    await simulation.runFor(30_000)
+    t.deepEqual([...swarm.counters.handshakes.values()], [...handshakes.values()])
+    return 0
+  }
+  await runPhase(swarm, { name: 'all pairs call each other', run, elections: 0 })
 })
 
 test.serial(

@@ -404,9 +404,8 @@ class NodeMesh implements MeshHost {
     connection: Session['connection'],
   ): Session | undefined {
     const peer = this.#links?.withPeerId(connection.remotePeer.toString())
-    if (peer !== undefined) return peer.open().getOrCreateSession(connection)
-    stream.abort(notMember())
-    return undefined
+    if (peer === undefined) stream.abort(notMember())
+    return peer?.accept()?.getOrCreateSession(connection)
   }
 
   #onStream(session: Session, stream: Parameters<Session['attachRaft']>[0]): void {

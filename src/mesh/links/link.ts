@@ -192,6 +192,11 @@ export class Link {
     return this.#isStalled || this.#intervals.deadAfterMs > this.#timers.deadAfterMs
   }
 
+  /** Whether a stream or request is open on any session, including a superseded one. */
+  get isInUse(): boolean {
+    return this.#sessionList().some(({ idle }) => !idle)
+  }
+
   /** Whether `tick` has nothing to do until the next `onBusy`. */
   get isIdle(): boolean {
     return this.#sessionList().every(({ inIdleMode }) => inIdleMode)

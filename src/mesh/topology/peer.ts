@@ -51,7 +51,8 @@ export class Peer {
   #hub: string | undefined
   /** Whether the link has been down since it last lost a session or took too long to open. */
   #hasFailed = false
-  #isReleasing = false
+  /** Whether this node has asked to release the link, or has agreed to the member's request. */
+  #release: 'asked' | 'agreed' | undefined
   /** Limits the time that connecting or releasing may take. */
   #timer: Timer | undefined
   /** Resolves at the next change, for callers that are waiting for a session. */
@@ -157,6 +158,17 @@ export class Peer {
     return this.#link
   }
 
+  /**
+   * Returns the link for a stream that the member has opened, or undefined if it was closed.
+   * After a release, the member's next connection can overtake the end of the old one, which may
+   * have had a slower relay. Both are closed before anything is sent, and the member dials again.
+   */
+  accept(): Link | undefined {
+    if (this.#release !== 'agreed') return this.open()
+    this.closeLink('released')
+    return undefined
+  }
+
   /** Postpones the release of the link. */
   markUsed(): void {
     this.#lastUsedMs = this.#components.clock.monotonicMs()
@@ -164,7 +176,7 @@ export class Peer {
 
   /** The session to send on, or undefined if the caller must use `connect`. */
   get session(): Session | undefined {
-    return this.#isReleasing ? undefined : this.#link?.session
+    return this.#release === undefined ? this.#link?.session : undefined
   }
 
   /**
@@ -186,9 +198,9 @@ export class Peer {
   async release(retryMs: number): Promise<void> {
     const { clock, log } = this.#components
     const link = this.#link
-    if (link?.control === undefined || this.#isReleasing) return
+    if (link?.control === undefined || this.#release !== undefined) return
     if (clock.monotonicMs() - this.#refusedMs < retryMs) return
-    this.#isReleasing = true
+    this.#release = 'asked'
     const isAgreed = await link.control.request(RELEASE_METHOD, null).catch((error: unknown) => {
       if (!isSwarmError(error)) throw error
       const fields = { peer: this.#member.nodeId, err: error }
@@ -196,15 +208,21 @@ export class Peer {
       return false
     })
     if (link !== this.#link) return
-    if (isAgreed) return this.closeLink('released')
-    this.#isReleasing = false
-    this.#refusedMs = clock.monotonicMs()
+    if (isAgreed) this.closeLink('released')
+    else this.#onRefused()
+  }
+
+  #onRefused(): void {
+    // The requests may have crossed, and the member then closes the link after all.
+    if (this.#release === 'asked') this.#release = undefined
+    this.#refusedMs = this.#components.clock.monotonicMs()
     this.#report()
   }
 
   /** Stops using the link, because the member is about to close it. */
   expectRelease(): void {
-    this.#isReleasing = true
+    this.#release = 'agreed'
+    this.#link?.dialler.stop()
     this.#startTimer(() => this.closeLink('released'))
   }
 
@@ -214,7 +232,7 @@ export class Peer {
     if (link === undefined) return
     this.#format = link.details.format ?? this.#format
     this.#link = undefined
-    this.#isReleasing = false
+    this.#release = undefined
     this.#hasFailed = false
     this.#timer?.cancel()
     link.close(cause)
@@ -234,14 +252,14 @@ export class Peer {
   onLinkUp(isNews: boolean): boolean {
     const hasReturned = !this.#reported.reachable
     this.#hasFailed = false
-    if (!this.#isReleasing) this.#timer?.cancel()
+    if (this.#release === undefined) this.#timer?.cancel()
     this.#report({ isForced: isNews })
     return hasReturned
   }
 
   /** Handles the loss of the link's last session. Returns false if that was expected. */
   onLinkDown(reason: LossReason): boolean {
-    if (this.#isReleasing || this.#link === undefined) {
+    if (this.#release !== undefined || this.#link === undefined) {
       this.closeLink('released')
       return false
     }

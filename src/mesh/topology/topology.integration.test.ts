@@ -532,15 +532,102 @@ test('with a single manager, a worker serves as the second hub', async (t) => {
   await swarm.kill(9, swarm.all.slice(1))
 })
 
-test('workers that cannot reach each other keep a tunnel until they can', async (t) => {
+const isBetween4And8 = (a: number, b: number) => a + b === 12 && a * b === 32
+
+/** Returns a swarm in which workers 4 and 8 have just opened a relayed link. */
+async function withRelayedLink() {
   const swarm = await Swarm.formed(10)
-  swarm.block((a, b) => a + b === 12 && a * b === 32)
-  t.is(await swarm.echo(4, 8), 'hello')
-  await swarm.simulation.runFor(2 * releaseAfterMs)
-  t.truthy(swarm.peer(4, 8)?.via)
-  swarm.block(() => false)
-  await swarm.simulation.runUntil('released', () => swarm.peer(4, 8)?.link === 'none', 30_000)
-  t.like(swarm.peer(4, 8), { reachable: true, link: 'none', via: undefined })
+  swarm.block(isBetween4And8)
+  await swarm.echo(4, 8)
+  return swarm
+}
+
+/** Opens a stream, and returns a function that checks whether it still carries data. */
+async function openEchoStream(swarm: Swarm, from: number, to: number) {
+  const method = unchecked('echo-stream')
+  at(swarm.nodes, to).mesh.handleStream(method, async (_, stream) => {
+    for await (const chunk of stream.source) await stream.write(chunk)
+    await stream.end()
+  })
+  const opening = at(swarm.nodes, from).mesh.openStream(swarm.id(to), method, null)
+  const stream = await swarm.simulation.complete('the stream is open', opening, 10_000)
+  const exchange = async () => {
+    await stream.write(Buffer.from('hello'))
+    await stream.end()
+    return Buffer.concat(await Array.fromAsync(stream.source)).toString()
+  }
+  return () => swarm.simulation.complete('the stream has ended', exchange(), 5_000)
+}
+
+const lossesIn = (swarm: Swarm) => swarm.changes.filter((change) => change.endsWith('false'))
+
+test('an unused relayed link is released, and opened again by the next call', async (t) => {
+  const swarm = await withRelayedLink()
+  for (let step = 0; step < 4; step += 1) {
+    await swarm.simulation.runFor(releaseAfterMs / 2)
+    t.truthy(swarm.peer(4, 8)?.via)
+    await swarm.echo(8, 4)
+  }
+  const { handshakes } = swarm
+  await swarm.simulation.runFor(4 * releaseAfterMs)
+  for (const peer of [swarm.peer(4, 8), swarm.peer(8, 4)])
+    t.like(peer, { reachable: true, link: 'none', via: undefined })
+  t.is(swarm.handshakes, handshakes)
+  t.is(await swarm.echo(8, 4), 'hello')
+  t.deepEqual(lossesIn(swarm), [])
+})
+
+for (const isHealed of [false, true]) {
+  const path = isHealed ? 'a tunnel that a direct session has replaced' : 'a relayed link'
+  test(`a silent stream keeps ${path} open`, async (t) => {
+    const swarm = await withRelayedLink()
+    const finish = await openEchoStream(swarm, 4, 8)
+    if (isHealed) swarm.block(() => false)
+    await swarm.simulation.runFor(4 * releaseAfterMs)
+    t.is(swarm.peer(4, 8)?.via === undefined, isHealed)
+    t.is(await finish(), 'hello')
+    await swarm.simulation.runUntil('released', () => swarm.peer(4, 8)?.link === 'none', 30_000)
+  })
+}
+
+/** Runs in small steps until one end closes the link, and returns that end first. */
+async function untilOneEndReleases(swarm: Swarm): Promise<readonly [number, number]> {
+  await swarm.simulation.runFor(releaseAfterMs - 100)
+  for (let step = 0; step < 2 * releaseAfterMs; step += 1) {
+    if (swarm.peer(4, 8)?.link === 'none') return [4, 8]
+    if (swarm.peer(8, 4)?.link === 'none') return [8, 4]
+    await swarm.simulation.runFor(0.5)
+  }
+  throw new Error('the link was not released')
+}
+
+test('calls succeed at every moment of the release of a relayed link', async (t) => {
+  const rehearsal = await withRelayedLink()
+  const [first, second] = await untilOneEndReleases(rehearsal)
+  for (let offsetMs = -6; offsetMs <= 2; offsetMs += 1) {
+    for (const [from, to] of [
+      [first, second],
+      [second, first],
+    ] as const) {
+      const swarm = await withRelayedLink()
+      await swarm.simulation.runFor(rehearsal.simulation.nowMs + offsetMs - swarm.simulation.nowMs)
+      t.is(await swarm.echo(from, to), 'hello')
+      await swarm.simulation.runFor(100)
+      t.deepEqual(lossesIn(swarm), [])
+    }
+  }
+})
+
+test('a new connection may overtake the end of a released link', async (t) => {
+  const swarm = await withRelayedLink()
+  const [first, second] = await untilOneEndReleases(swarm)
+  const relay = swarm.indexOf(swarm.peer(second, first)?.via)
+  swarm.block((from, to) => from === relay && to === second)
+  swarm.simulation.after(500, () => swarm.block(() => false))
+  const finish = await openEchoStream(swarm, first, second)
+  await swarm.simulation.runFor(15_000)
+  t.is(await finish(), 'hello')
+  t.deepEqual(lossesIn(swarm), [])
 })
 
 test('workers behind one and two relays are reachable from all others', async (t) => {

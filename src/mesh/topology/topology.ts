@@ -128,13 +128,13 @@ export class Topology {
   }
 
   /**
-   * Whether the link to a member can be closed. A relayed link stays, because it records that the
-   * direct path is broken. So does a link to a member that no hub could reach without a relay.
+   * Whether the link to a member can be closed. It stays if no hub reaches the member without a
+   * relay, because there might be no route for a new one.
    */
   isUnneeded(peer: Peer): boolean {
     const { self, releaseAfterMs } = this.#options
     if (peer.isPermanent || peer.unusedMs < releaseAfterMs) return false
-    if (peer.link?.direct === undefined || this.#chosen.includes(self)) return false
+    if (peer.link?.session === undefined || this.#chosen.includes(self)) return false
     const permanentHubs = this.#hubs.filter(({ isPermanent }) => isPermanent)
     return this.#isClaimed(peer.member.nodeId, permanentHubs)
   }
@@ -296,7 +296,7 @@ export class Topology {
     if (link === undefined) return
     if (link.session === undefined) {
       if (link.dialler.hasTriedAllAddresses && !peer.isAnnounced) peer.closeLink('unreachable')
-    } else if (!link.session.idle) peer.markUsed()
+    } else if (link.isInUse) peer.markUsed()
     else if (this.isUnneeded(peer)) void peer.release(this.#options.releaseAfterMs)
   }
 

@@ -15,11 +15,8 @@ import type { PeerRelays } from '../plane/plane-reconciler.ts'
 import type { DesiredDataPlane } from '../plane/desired-plane.ts'
 import type { LinkState } from '../servers/usable-links.ts'
 import type { EchoSocket, EchoReply } from './echo-socket.ts'
+import { LinkChecks } from './link-checks.ts'
 import { OPEN_CHECK_MS, TunnelProber, type TunnelReachability } from './tunnel-prober.ts'
-
-/** At most this many checks start per `BATCH_MS`. */
-const BATCH_SIZE = 4
-const BATCH_MS = 4_000
 
 /**
  * A node with more unconfirmed peers than this is probably behind NAT. A link to each would need a
@@ -32,6 +29,9 @@ const METERED_PROBE_INTERVALS = 8
 
 /** Time for both ends to set up the fallback path, because the peer's probes may end later. */
 export const FALLBACK_SETUP_MS = 3_000
+
+/** Well below the minute after which the mesh releases an unused link. */
+export const KEEP_LINK_MS = 20_000
 
 /** The mesh's links. */
 export interface PathLinks extends PeerLinks, PeerRelays {
@@ -104,6 +104,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   #dataPlane: { readonly desired: DesiredTunnels; readonly mtu: number } | undefined
   #usesMeshCarrier = false
   #checkedAllMs = Number.NEGATIVE_INFINITY
+  #keepTimer: Timer | undefined
   #isClosed = false
 
   constructor(components: PathComponents) {
@@ -166,6 +167,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     const current = new Set(desired.peers.map(({ nodeId }) => nodeId))
     for (const nodeId of this.#peers.keys()) if (!current.has(nodeId)) this.#removePeer(nodeId)
     this.#probeChangedPaths()
+    this.#keepRoutedLinks()
     if (!isFirst) return
     // Tunnels outlive the daemon, so a restart must not move any traffic.
     for (const peer of this.#peers.values()) Object.assign(peer, { isNew: false, isSilent: false })
@@ -175,9 +177,31 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     this.#isClosed = true
     this.#unsubscribe()
     this.#linkChecks.close()
+    this.#keepTimer?.cancel()
     for (const nodeId of this.#peers.keys()) this.#removePeer(nodeId)
     this.#dataPlane = undefined
     this.#closeEcho()
+  }
+
+  /**
+   * The kernel sends packets through the relay of a link without using the link itself. The mesh
+   * must not release such a link, because the route would go with it.
+   */
+  #keepRoutedLinks(): void {
+    if (this.#routedPeers().length === 0) return
+    const { clock, links } = this.#components
+    this.#keepTimer ??= clock.after(KEEP_LINK_MS, () => {
+      this.#keepTimer = undefined
+      for (const { nodeId } of this.#routedPeers()) links.checkLink(nodeId)
+      this.#keepRoutedLinks()
+    })
+  }
+
+  #routedPeers(): DesiredTunnels['peers'] {
+    return (this.#dataPlane?.desired.peers ?? []).filter(
+      ({ nodeId, nextHop, tunnelAddress }) =>
+        nextHop !== tunnelAddress && this.reachabilityOf(nodeId) === 'all',
+    )
   }
 
   #testedLinkTo(nodeId: string): LinkState {
@@ -317,56 +341,11 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
       })
     }
     this.#components.log.info({ peer: nodeId, passing }, 'overlay path to a node changed')
+    this.#keepRoutedLinks()
     this.#notify()
   }
 
   #notify(): void {
     for (const listener of this.#listeners) listener()
-  }
-}
-
-/**
- * Limits how quickly silent tunnels make this node open mesh links. On an overloaded host, all of a
- * new node's tunnels are silent for a while, and a handshake with every peer would add to the load.
- */
-class LinkChecks {
-  readonly #clock: Pick<Clock, 'after'>
-  readonly #check: (nodeId: string) => void
-  readonly #waiting = new Set<string>()
-  #started = 0
-  #timer: Timer | undefined
-
-  constructor(clock: Pick<Clock, 'after'>, check: (nodeId: string) => void) {
-    this.#clock = clock
-    this.#check = check
-  }
-
-  /** Checks the link to a node, now or when its turn comes. */
-  request(nodeId: string): void {
-    this.#waiting.add(nodeId)
-    this.#startWaiting()
-  }
-
-  cancel(nodeId: string): void {
-    this.#waiting.delete(nodeId)
-  }
-
-  close(): void {
-    this.#waiting.clear()
-    this.#timer?.cancel()
-  }
-
-  #startWaiting(): void {
-    for (const nodeId of this.#waiting) {
-      if (this.#started >= BATCH_SIZE) return
-      this.#started += 1
-      this.#waiting.delete(nodeId)
-      this.#timer ??= this.#clock.after(BATCH_MS, () => {
-        this.#timer = undefined
-        this.#started = 0
-        this.#startWaiting()
-      })
-      this.#check(nodeId)
-    }
   }
 }

@@ -8,7 +8,12 @@ import type { LinkState } from '../servers/usable-links.ts'
 import type { Tunnels } from '../wireguard/kernel-tunnels.ts'
 import { WireguardPaths } from '../wireguard/wireguard-paths.ts'
 import type { EchoReply } from './echo-socket.ts'
-import { FALLBACK_SETUP_MS, OverlayPaths, UNCONFIRMED_PEERS_MAX } from './overlay-paths.ts'
+import {
+  FALLBACK_SETUP_MS,
+  KEEP_LINK_MS,
+  OverlayPaths,
+  UNCONFIRMED_PEERS_MAX,
+} from './overlay-paths.ts'
 import {
   BLOCKED_CHECK_MS,
   BLOCKED_CHECK_MS_MAX,
@@ -31,7 +36,8 @@ const PEER: DataPlanePeer = {
 
 function manyPeers(length: number): DataPlanePeer[] {
   return Array.from({ length }, (_, index) => {
-    return { ...PEER, nodeId: `peer ${index}`, tunnelAddress: `10.33.${index}.0` }
+    const tunnelAddress = `10.33.${index}.0`
+    return { ...PEER, nodeId: `peer ${index}`, tunnelAddress, nextHop: tunnelAddress }
   })
 }
 
@@ -251,6 +257,25 @@ test('a node with many peers checks tunnels at a constant rate, and all if one f
     fixture.checkedLinks.toSorted(),
     site.map(({ nodeId }) => nodeId),
   )
+})
+
+test('a link is kept in use only while the overlay works through its relay', async (t) => {
+  const fixture = new Fixture()
+  const { clock, checkedLinks } = fixture
+  const checksInAMinute = async () => {
+    await clock.advance(60_000)
+    checkedLinks.length = 0
+    await clock.advance(60_000)
+    return checkedLinks.length
+  }
+  fixture.paths.follow(fixture.plane(), MTU)
+  t.is(await checksInAMinute(), 0)
+  fixture.paths.follow({ ...fixture.plane(), peers: [{ ...PEER, nextHop: '10.32.3.0' }] }, MTU)
+  t.is(await checksInAMinute(), 60_000 / KEEP_LINK_MS)
+  fixture.passes = () => false
+  t.is(await checksInAMinute(), 0)
+  fixture.passes = () => true
+  t.is(await checksInAMinute(), 60_000 / KEEP_LINK_MS)
 })
 
 test('a node behind NAT opens no links to many other sites, unless it depends on relays', async (t) => {

@@ -195,6 +195,21 @@ test('a report survives lost messages and a restart of either node', async (t) =
   t.false(b.hasReport(a.id))
 })
 
+test('the release of a relayed link does not make the nodes repeat their reports', async (t) => {
+  const site = new Site()
+  const [a, b] = site.pair
+  for (const id of site.ids) site.setLink(id, { via: 'relay' })
+  a.observe('t0', { status: ended() })
+  t.deepEqual(await b.servingAfter(1_000), ['t1'])
+  site.messages.length = 0
+  for (const id of site.ids) site.setLink(id, { link: 'none' })
+  t.deepEqual(await b.servingAfter(60_000), ['t1'])
+  t.deepEqual(site.messages, [])
+  site.setLink(b.id, { link: 'none', sinceMs: 61_000 })
+  await site.clock.advance(1_000)
+  t.deepEqual(site.messages, [b.id], 'a peer that has returned gets the report again')
+})
+
 test('a node that missed the last commits asks its peers', async (t) => {
   const site = new Site()
   const [a, b] = site.pair

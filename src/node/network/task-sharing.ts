@@ -57,6 +57,8 @@ interface Contact {
   failures: number
   /** The earliest time for the next message, or infinity while one is in flight. */
   readyMs: number
+  /** The peer's `sinceMs` at its last change. */
+  reachableSinceMs?: number
 }
 
 export class TaskSharing implements Disposable {
@@ -112,10 +114,13 @@ export class TaskSharing implements Disposable {
   }
 
   /** The peer may have restarted, and forgotten both our report and that we have one from it. */
-  #onPeer({ nodeId, reachable }: PeerState): void {
+  #onPeer({ nodeId, reachable, sinceMs, link }: PeerState): void {
     this.view.refresh(nodeId)
     if (!reachable) return
     const contact = this.#contact(nodeId)
+    // Only a relayed link has been released, and a report would open it again.
+    if (link === 'none' && contact.reachableSinceMs === sinceMs) return
+    contact.reachableSinceMs = sinceMs
     if (contact.sent !== undefined) contact.sent = 'stale'
     contact.ask = this.view.hasReport(nodeId) ? 'now' : 'leaderless'
     endBackoff(contact)
