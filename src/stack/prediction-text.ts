@@ -175,11 +175,15 @@ function taskNames(service: string, tasks: readonly TaskChangeJson[]): string {
 function volumeWarning(service: string, tasks: readonly TaskChangeJson[]): string {
   const data = volumesText(tasks.flatMap(({ LeftBehind }) => LeftBehind?.Volumes ?? []))
   const nodes = listText(tasks.map(({ LeftBehind }) => LeftBehind?.Node))
-  const copied = tasks.filter(({ CopyTakenAt }) => CopyTakenAt !== undefined)
-  const [oldest] = copied.map(({ CopyTakenAt = '' }) => CopyTakenAt.slice(0, 19)).toSorted(byName)
+  const copied = tasks.filter(({ CopyTakenAt, UsesStandby }) => CopyTakenAt ?? UsesStandby)
+  const [oldest] = copied
+    .flatMap(({ CopyTakenAt }) => CopyTakenAt?.slice(0, 19) ?? [])
+    .toSorted(byName)
   const who = copied.length === tasks.length ? '' : `${taskNames(service, copied)} would `
-  const copy =
-    oldest === undefined ? '' : `, and ${who}start on a copy from ${oldest.replace('T', ' ')} UTC`
+  const source = oldest
+    ? `a copy from ${oldest.replace('T', ' ')} UTC`
+    : "the standby's latest copy"
+  const copy = copied.length === 0 ? '' : `, and ${who}start on ${source}`
   return `${taskNames(service, tasks)} would leave ${data} behind on ${nodes}${copy}`
 }
 

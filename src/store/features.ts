@@ -183,6 +183,8 @@ const FIRST_FORMATS = {
   deployments: 5,
   /** Tasks can have fixed addresses, a bridge with a subnet, or another task's network stack. */
   singleHost: 5,
+  /** Nodes do not report a pair's routine copies. Older leaders take every report as exact. */
+  laggingReports: 5,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

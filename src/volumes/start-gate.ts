@@ -10,10 +10,9 @@ import type { TaskPlan } from '../runtime/executor.ts'
 import { features } from '../store/features.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
 import type { Task, TaskStatus } from '../store/tables/tasks.ts'
-import { isUnchangedCopy, type VolumeReport } from '../store/tables/volumes.ts'
+import { isUnchangedCopy, reportFields, type VolumeReport } from '../store/tables/volumes.ts'
 import { commitsOf } from '../store/until-store.ts'
 import type { StoreView } from '../store/view.ts'
-import { reportOf } from './volume-identities.ts'
 import type { VolumeStore } from './volume-store.ts'
 import { UPLOAD, anchoredPathOf, archiveOf, uploadRequest } from '../store/specs/compose-mounts.ts'
 import { VOLUME_NAME } from '../store/specs/local-volume.ts'
@@ -173,7 +172,7 @@ export class StartGate {
     const found = new Map<string, VolumeReport | undefined>()
     for (const name of names) {
       const identity = await identities.ensure(name)
-      found.set(name, identity && reportOf(identity))
+      found.set(name, identity && reportFields(identity))
     }
     const verdict = checkStart(store, task, found, verified)
     const copies = [...found].filter(([name, report]) => {
@@ -182,7 +181,7 @@ export class StartGate {
     if (verdict.type === 'wait' || copies.length === 0) return verdict
     for (const [name] of copies) {
       const identity = await identities.verify(name)
-      found.set(name, identity && reportOf(identity))
+      found.set(name, identity && reportFields(identity))
     }
     return checkStart(store, task, found, verified)
   }

@@ -1,6 +1,6 @@
 /**
- * Keeps each volume's identity in step with its files (docs/internals/volume-identity.md). Except
- * for `peek`, the caller of a method must hold the volume exclusively.
+ * Keeps each volume's identity in step with its files (docs/internals/volume-identity.md). The
+ * caller of a method that uses the disk must hold the volume exclusively, except for `peek`.
  *
  * Invariant: a version that has left this node in a snapshot is durably replaced before the files
  * can change.
@@ -10,9 +10,10 @@ import { isDeepStrictEqual } from 'node:util'
 import { newIdentifier } from '../base/identifiers.ts'
 import { Listeners } from '../base/listeners.ts'
 import type { Random } from '../base/random.ts'
+import { setMember } from '../base/set-member.ts'
 import type { Volume } from '../store/specs/local-volume.ts'
 import { firstVersion, newBranch, nextGeneration } from '../store/specs/volume-version.ts'
-import { isUnchangedCopy, type VolumeReport } from '../store/tables/volumes.ts'
+import { isUnchangedCopy, reportFields, type VolumeReport } from '../store/tables/volumes.ts'
 import type { CopyState } from './copy-state.ts'
 import { directoryStamp, matchIdentity, saveIdentities } from './identity-file.ts'
 import type { Identity, IdentityEntry, IdentityMatch } from './identity-file.ts'
@@ -44,10 +45,11 @@ export class VolumeIdentities {
   readonly #components: Components
   /** The identities as they were last read or written. */
   readonly #reports = new Map<string, VolumeReport>()
+  readonly #routine = new Set<string>()
   readonly #listeners = new Listeners<[name: string, report: VolumeReport | undefined]>()
   /**
-   * Calls `listener` when {@link reports} changes or a volume is created. The report is undefined
-   * if the volume has vanished, or has no identity.
+   * Calls `listener` when {@link reports} or {@link isRoutine} changes, or a volume is created. The
+   * report is undefined if the volume has vanished, or has no identity.
    */
   readonly onChange = this.#listeners.subscribe
 
@@ -61,6 +63,17 @@ export class VolumeIdentities {
 
   get reports(): ReadonlyMap<string, VolumeReport> {
     return this.#reports
+  }
+
+  /** Whether a pair is copying the volume routinely, so that its generations go unreported. */
+  isRoutine(name: string): boolean {
+    return this.#routine.has(name)
+  }
+
+  setRoutine(name: string, isRoutine: boolean): void {
+    if (isRoutine === this.isRoutine(name)) return
+    setMember(this.#routine, name, isRoutine)
+    this.#listeners.notify(name, this.#reports.get(name))
   }
 
   /** Whether a volume of this name has an identity, or had one before its directory vanished. */
@@ -189,7 +202,7 @@ export class VolumeIdentities {
   }
 
   #publish(name: string, identity: Identity | undefined): void {
-    const report = identity && reportOf(identity)
+    const report = identity && reportFields(identity)
     if (isDeepStrictEqual(report, this.#reports.get(name))) return
     if (report === undefined) this.#reports.delete(name)
     else this.#reports.set(name, report)
@@ -202,15 +215,5 @@ export class VolumeIdentities {
 
   #path(name: string): string {
     return this.#components.copies.path(name, 'identity')
-  }
-}
-
-/** Returns only the fields that are reported to the swarm. */
-export function reportOf({ version, state, otherNodeId, takenMs }: VolumeReport): VolumeReport {
-  return {
-    version,
-    state,
-    ...(otherNodeId !== undefined && { otherNodeId }),
-    ...(takenMs !== undefined && { takenMs }),
   }
 }

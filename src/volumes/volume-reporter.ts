@@ -1,10 +1,9 @@
 /**
  * Keeps this node's records in the `volumes` table equal to its disk, while the swarm has the
- * `volumeIdentities` feature. It compares the two whenever either changes, and has no timer while
- * they agree. It also gives identities to the volumes that the swarm used before it had the
- * feature, and to those that a service requires.
+ * `volumeIdentities` feature, except for a pair's routine copies. It compares the two whenever
+ * either changes, and has no timer while they agree. It also gives identities to the volumes that
+ * the swarm used before it had the feature, and to those that a service requires.
  */
-import { isDeepStrictEqual } from 'node:util'
 import type { Logger } from '../base/log.ts'
 import { features } from '../store/features.ts'
 import type { Loops, LoopHandle } from '../store/loops/loop.ts'
@@ -13,11 +12,11 @@ import { requiredVolumes } from '../store/specs/compose-mounts.ts'
 import { VOLUME_NAME } from '../store/specs/local-volume.ts'
 import type { Service } from '../store/tables/services.ts'
 import type { Task } from '../store/tables/tasks.ts'
-import { storedVolumeId, type VolumeReport } from '../store/tables/volumes.ts'
+import { nextReport, storedVolumeId, type VolumeReport } from '../store/tables/volumes.ts'
 import { TRANSACTION_ACTIONS_MAX } from '../store/transactions/transaction.ts'
 import type { Action, Proposer } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
-import { reportOf, type FormerUse, type IdentitySwarm } from './volume-identities.ts'
+import type { FormerUse, IdentitySwarm } from './volume-identities.ts'
 import type { VolumeStore } from './volume-store.ts'
 
 /** How long a report waits so that other reports can be batched with it. */
@@ -158,12 +157,14 @@ export class VolumeReporter implements IdentitySwarm, AsyncDisposable {
     let room = REPORTED_VOLUMES_MAX - rows.length
     const actions: Action[] = []
     for (const [name, report] of wanted) {
-      const object = { id: storedVolumeId(nodeId, name), nodeId, name, ...report }
-      const row = store.get('volumes', object.id)
+      const row = store.get('volumes', storedVolumeId(nodeId, name))
+      const isRoutine = features(store).laggingReports && volumes.identities.isRoutine(name)
+      const next = row && !this.#removed.has(name) ? nextReport(row, report, isRoutine) : report
+      if (next === undefined) continue
+      const object = { id: storedVolumeId(nodeId, name), nodeId, name, ...next }
       if (row === undefined) {
         if (room-- > 0) actions.push({ type: 'create', table: 'volumes', object })
-      } else if (this.#removed.has(name) || !isDeepStrictEqual(reportOf(row), report))
-        actions.push({ type: 'update', table: 'volumes', object, version: row.meta.version })
+      } else actions.push({ type: 'update', table: 'volumes', object, version: row.meta.version })
     }
     for (const { id, name, state } of rows)
       if (!wanted.has(name) && state !== 'removed')

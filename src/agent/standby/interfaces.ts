@@ -34,6 +34,8 @@ export interface LocalPair {
   readonly keptVolume?: string | undefined
   /** Undefined while the partner is silent. */
   readonly partner: PairMessage | undefined
+  /** Whether no takeover is under way, and the partner has not been silent for long. */
+  readonly isRoutine?: boolean
   /** Whether the silent partner's keeper confirms that it is running the task. */
   readonly isPartnerServing?: boolean
   /** On a primary with data whose partner is lost: whether no client has used it since. */

@@ -50,8 +50,13 @@ function setUp() {
     standby.update([waitingRunner()])
     return standby.state
   }
+  const wait = (durationMs: number) => {
+    nowMs += durationMs
+    standby.update([waitingRunner()])
+    return standby.state
+  }
   hear()
-  return { standby, copies, hear }
+  return { standby, copies, hear, wait }
 }
 
 test("a standby takes over as soon as a stuck primary's final copy has ended", (t) => {
@@ -120,4 +125,16 @@ test("a standby declines the leader's request when its time is up, and does not 
   t.true(standby.report.hasDeclined)
   update()
   t.is(standby.message.request, undefined)
+})
+
+test('copies are routine until the partner has been silent for long, or a takeover begins', (t) => {
+  const { standby, copies, hear, wait } = setUp()
+  copies.a = { state: 'current', isCopying: true }
+  t.true(hear().isRoutine)
+  t.true(wait(5_000).isRoutine)
+  t.like(wait(1_000), { verdict: 'stand-by', isRoutine: false })
+  t.true(hear().isRoutine)
+  copies.a = { state: 'current', isCopying: false }
+  hear(PAIR.delayMs)
+  t.like(standby.state, { verdict: 'run', isRoutine: false })
 })

@@ -286,10 +286,13 @@ export class PairSide {
     const { turn, isPrimary, isPartnerServing, isUnused } = rule
     const task = runner && { ...runner.task, status: runner.status }
     // The figures change all the time, and would make every heartbeat a change of state.
-    const heard = rule.partner(this.#components.clock.monotonicMs())
+    const nowMs = this.#components.clock.monotonicMs()
+    const heard = rule.partner(nowMs)
     const partner = heard && { ...heard, use: undefined, displaced: undefined }
     const acceptsStale = this.#request?.acceptsStale === true || rule.runsOwnBranch
-    const role = { turn, isPrimary, verdict, acceptsStale, isPartnerServing, isUnused }
+    const isRoutine =
+      verdict === (isPrimary ? 'run' : 'stand-by') && rule.silentMs(nowMs) < REPORTED_SILENCE_MS
+    const role = { turn, isPrimary, verdict, acceptsStale, isPartnerServing, isUnused, isRoutine }
     const isStuck = activity === 'stuck' || this.#isFailing(verdict)
     const { keptVolume } = this.#request ?? {}
     return { ...role, keptVolume, pair, partnerNodeId, task, activity, isStuck, isStopped, partner }

@@ -56,6 +56,8 @@ export interface TaskChangeJson {
   readonly LeftBehind?: { readonly Node: string; readonly Volumes: readonly string[] }
   /** When the copy was taken that the task starts on instead (RFC 3339). */
   readonly CopyTakenAt?: string
+  /** Whether the standby takes over on its latest copy, whose time may be unknown. */
+  readonly UsesStandby?: boolean
   /** The volumes that move along with the task. */
   readonly TakenAlong?: readonly string[]
 }
@@ -130,6 +132,7 @@ function taskChangeJson(store: StoreView, change: TaskChange): TaskChangeJson {
       Reason: reason,
       LeftBehind: leftBehind && { Node: leftBehind.hostname, Volumes: leftBehind.volumes },
       CopyTakenAt: copyTakenMs === undefined ? undefined : wallTimeText(copyTakenMs),
+      UsesStandby: change.usesStandby,
       TakenAlong: takenAlong,
     }),
   }

@@ -1,5 +1,6 @@
 /** Collects what the store knows about the volumes of all nodes. */
 import { unmergedVolumes } from '../../control/volumes/claims.ts'
+import { UNKNOWN_TIME_MS } from '../../control/volumes/lagging-reports.ts'
 import { hasStarted, localMounts, volumeNames } from '../../control/model/task-volumes.ts'
 import { nameBeforeKept } from '../../store/specs/local-volume.ts'
 import type { SlotVolumes, VolumeLocation } from '../../store/tables/slot-volumes.ts'
@@ -60,6 +61,8 @@ function reportFacts(store: StoreView, volume: StoredVolume): VolumeFact[] {
   if (nameBeforeKept(name) !== undefined) return [{ name, nodeId, type: 'abandoned' }]
   if (state === 'changed') return [{ name, nodeId, type: 'exists' }]
   if (state === 'live') return [{ name, nodeId, type: 'used', rank: RANKS.written }]
+  if (volume.isLagging === true)
+    return [{ name, nodeId, type: state, takenMs, originalNodeId: otherNodeId }]
   const [original] = store
     .find('volumes', 'volumeId', version.volumeId)
     .filter((other) => other.name === name && other.state === 'live')
@@ -90,7 +93,8 @@ function slotFacts(store: StoreView, record: SlotVolumes): VolumeFact[] {
     ),
     ...copies.map(({ volume: name, nodeId, takenMs, isLeftover }): VolumeFact => {
       const type = isLeftover ? 'leftover' : 'copy'
-      return { name, nodeId, type, takenMs, originalNodeId: current.nodeId }
+      const known = takenMs === UNKNOWN_TIME_MS ? undefined : takenMs
+      return { name, nodeId, type, takenMs: known, originalNodeId: current.nodeId }
     }),
   ]
 }

@@ -19,6 +19,7 @@ import { waitingReason } from '../scheduler/home.ts'
 import { findHome, mustMove } from '../scheduler/volume-placement.ts'
 import { siteCensus, totalCount } from '../state/site-state.ts'
 import { finishedTask, isServing, listSlots } from '../state/slots.ts'
+import { UNKNOWN_TIME_MS } from '../volumes/lagging-reports.ts'
 import { ageText, copyText } from '../volumes/move-text.ts'
 import { findAbsence, returnWait, waitsFor } from '../volumes/returning-nodes.ts'
 import { dataOfService, dataOfTask } from '../volumes/slot-data.ts'
@@ -275,7 +276,8 @@ function volumeNotes(plan: Plan, service: Service, tasks: readonly Task[]): Note
     const existing = copies.filter(({ nodeId }) => store.get('nodes', nodeId) !== undefined)
     const ages = existing.map(({ nodeId, takenMs }) => {
       const age = ageText(Date.parse(plan.context.at) - takenMs)
-      return { reason: `${copyText(store, record, nodeId)} is ${age} old` }
+      const state = takenMs === UNKNOWN_TIME_MS ? 'has an unknown age' : `is ${age} old`
+      return { reason: `${copyText(store, record, nodeId)} ${state}` }
     })
     // The pending task may wait for the same reason, and the slot must be named only once.
     const waiting = bySlot.get(slot)?.find(isPending) ?? task

@@ -326,7 +326,7 @@ export class Planner {
     const volume = after ?? before
     const isSame =
       before?.state === after?.state && before?.version.volumeId === after?.version.volumeId
-    if (volume === undefined || isSame) return
+    if (volume === undefined || (isSame && before?.isLagging !== true)) return
     const { store } = this.#components
     this.#markMounting([volume.name], siteOf(store.get('nodes', volume.nodeId)))
     for (const { id } of store.find('services', 'volume', volume.name))

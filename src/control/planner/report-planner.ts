@@ -28,6 +28,7 @@ import {
   substituteVolumeId,
 } from '../volumes/claims.ts'
 import { ON_NEW_NODE, locationOn, withFields, withoutCopies } from '../volumes/copy-records.ts'
+import { UNKNOWN_TIME_MS, assumedVersion, withAnswers } from '../volumes/lagging-reports.ts'
 import { hostnameOf } from '../volumes/move-text.ts'
 import { noteKeptVolume } from '../volumes/pair-volumes.ts'
 import { onRejoinedNode } from '../volumes/reported-volumes.ts'
@@ -131,7 +132,7 @@ function maybeUpdate(plan: Plan, before: SlotVolumes, removed: readonly StoredVo
   const abandoned = record.abandoned
     .filter((location) => !isOverwritten(plan, record, location))
     .map((location) => rejoined(store, record, location))
-  record = withoutForeignCopies(store, { ...record, abandoned })
+  record = withAnswers(store, withoutForeignCopies(store, { ...record, abandoned }))
   if (isDeepStrictEqual(record, before)) return true
   if (record.serviceId === '' && record.claims?.length === 0 && record.earlier === undefined) {
     if (!plan.hasCapacity()) return false
@@ -174,10 +175,18 @@ function relocated(plan: Plan, record: SlotVolumes, nodeId: string): SlotVolumes
   const { store } = plan
   const { nodeId: oldId, volumes } = record.current
   const reports = volumes.flatMap((name) => reportOf(store, oldId, name) ?? [])
-  const left = reports.filter(isUnchangedCopy).map(({ name, state, takenMs = 0 }): VolumeCopy => {
-    const copy = { nodeId: oldId, volume: name, sourceNodeId: nodeId, takenMs, index: store.index }
-    return state === 'leftover' ? { ...copy, isLeftover: true } : copy
-  })
+  const left = reports
+    .filter(isUnchangedCopy)
+    .map(({ name, state, takenMs = UNKNOWN_TIME_MS }): VolumeCopy => {
+      const copy = {
+        nodeId: oldId,
+        volume: name,
+        sourceNodeId: nodeId,
+        takenMs,
+        index: store.index,
+      }
+      return state === 'leftover' ? { ...copy, isLeftover: true } : copy
+    })
   const claims = claimsOf(record).map(({ name, version: claimed }) => {
     const version = reports.find((report) => report.name === name)?.version ?? claimed
     return { name, ...withoutUndefined({ version }) }
@@ -226,10 +235,24 @@ function advanced(
   if (choice !== undefined) return isCarriedOut(store, claim, report) ? next : claim
   if (claimed === undefined)
     return version.volumeId === substituteVolumeId(store, record.id, name) ? claim : next
-  if (version.volumeId !== claimed.volumeId || version.branch === claimed.branch) return claim
+  if (version.volumeId !== claimed.volumeId) return claim
+  if (version.branch === claimed.branch) return afterSilence(store, claim, report)
   // After two takeovers, the slot's node has a branch that may lack some of the claimed writes.
   const isLaterTurn = isPaired && state === 'live' && !includes(claimed, version)
   return isLaterTurn || includes(version, claimed) ? next : claim
+}
+
+/**
+ * While a standby has not reported its last copy, the claim holds the primary's last snapshot, so
+ * that an old image of the primary's disk is still rejected.
+ */
+function afterSilence(store: StoreView, claim: VolumeClaim, report: StoredVolume): VolumeClaim {
+  const version = { ...report.version, generation: report.version.generation - 1 }
+  if (report.isLagging === true || includes(claim.version ?? version, version)) return claim
+  const isUnknown = reportsNamed(store, claim.name).some((other) => {
+    return other.isLagging === true && other.version.branch === version.branch
+  })
+  return isUnknown ? { ...claim, version } : claim
 }
 
 /** Whether a partner has started on the volume that an operator chose for both. */
@@ -257,7 +280,7 @@ function isOverwritten(plan: Plan, { current }: SlotVolumes, old: VolumeLocation
   return old.volumes.every((name) => {
     const [own, copy] = [current, old].map(({ nodeId }) => reportOf(plan.store, nodeId, name))
     if (own?.state !== 'live' || copy?.state !== 'copy' || !isUp(plan, old.nodeId)) return false
-    return copy.version.branch === own.version.branch && includes(own.version, copy.version)
+    return copy.version.branch === own.version.branch && includes(assumedVersion(own), copy.version)
   })
 }
 

@@ -11,9 +11,10 @@ import { hasTakenOver, pairReportOf } from '../../store/specs/standby.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { compareTaskStates, isTerminal, type TaskStandby } from '../../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../../store/tables/tasks.ts'
+import { isUnchangedCopy } from '../../store/tables/volumes.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { Change, StoreView } from '../../store/view.ts'
-import { isReady } from '../model/node-condition.ts'
+import { isReady, isUp } from '../model/node-condition.ts'
 import type { FailureCounts } from '../plan/observations.ts'
 import { isReloading } from '../state/config-reload.ts'
 import { isJob, iterationOf } from '../model/service-mode.ts'
@@ -22,6 +23,7 @@ import { isUnassigned, shouldRun } from '../model/task-state.ts'
 import { Planner } from '../planner/planner.ts'
 import type { TaskQuery } from '../transfers/interfaces.ts'
 import { writeRecords } from '../volumes/copy-records.ts'
+import { assumedVersion } from '../volumes/lagging-reports.ts'
 import {
   moveAfterFailure,
   readySteps,
@@ -70,6 +72,7 @@ export class Simulation {
       lastReachableMs: (nodeId: string) => (isReady(store, nodeId) ? this.#nowMs : undefined),
     }
     const components = { store, clock: virtualClock, random, reachability }
+    this.#reportExactly()
     this.#planner = new Planner(components, { nodeId: '' })
     this.#planner.observations.adoptFailures(failures, this.#nowMs)
     for (const task of store.list('tasks')) this.#noteTask(task)
@@ -93,6 +96,18 @@ export class Simulation {
     this.#nowMs = Math.max(this.#nowMs, nextWakeMs)
     this.#plan()
     return true
+  }
+
+  /** The nodes of a pair would answer if the request ended it, and its primary would be ahead. */
+  #reportExactly(): void {
+    for (const report of this.store.list('volumes')) {
+      const { meta, isLagging, ...fields } = report
+      if (isLagging !== true || !isUp(this.store, report.nodeId)) continue
+      // The copy must predate those of the simulated moves.
+      const time = isUnchangedCopy(report) && { takenMs: this.#wallMs - 1 }
+      const object = { ...fields, ...time, version: assumedVersion(report) }
+      this.store.write([{ type: 'update', table: 'volumes', object, version: meta.version }])
+    }
   }
 
   #plan(): void {

@@ -40,6 +40,8 @@ export interface TaskChange {
   readonly leftBehind?: VolumeLocation
   /** When the copy was taken that the new task starts on instead. */
   readonly copyTakenMs?: number
+  /** Set if the slot's standby takes over on its latest copy, whose time may be unknown. */
+  readonly usesStandby?: true
   /** The volumes that move along with the task. */
   readonly takenAlong?: readonly string[]
 }
@@ -56,7 +58,7 @@ export interface ServiceChanges {
   readonly unrelated: number
 }
 
-type VolumeChange = Pick<TaskChange, 'leftBehind' | 'copyTakenMs' | 'takenAlong'>
+type VolumeChange = Pick<TaskChange, 'leftBehind' | 'copyTakenMs' | 'usesStandby' | 'takenAlong'>
 
 interface SlotState {
   /** The task that occupies the slot on a node. */
@@ -162,7 +164,7 @@ function describeTakeover(
   const [copyTakenMs] = leftBehind.volumes.flatMap(
     (name) => reportOf(present, nodeId, name)?.takenMs ?? [],
   )
-  return { leftBehind, ...withoutUndefined({ copyTakenMs }) }
+  return { leftBehind, usesStandby: true, ...withoutUndefined({ copyTakenMs }) }
 }
 
 function describePending({ slot, nodeId, status }: Task): TaskChange {

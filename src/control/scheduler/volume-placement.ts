@@ -28,7 +28,7 @@ import type { Plan } from '../plan/plan.ts'
 import { pairAt, pairedSlot, reportsDueMs, takeoverDueMs } from '../state/pair-state.ts'
 import { reportOf, startsAfresh } from '../volumes/claims.ts'
 import { locationOn } from '../volumes/copy-records.ts'
-import { ageText, copyText, hostnameOf, moveText } from '../volumes/move-text.ts'
+import { ageText, awaitedText, copyText, hostnameOf, moveText } from '../volumes/move-text.ts'
 import { allowsNode, canGather, partnersOf, type Partner } from '../volumes/partners.ts'
 import { returnWait } from '../volumes/returning-nodes.ts'
 import { dataOfTask, policyOf, type TaskData } from '../volumes/slot-data.ts'
@@ -36,6 +36,9 @@ import { hasLocalData, liveTasks, locationOf, tasksOfSlot } from '../volumes/vol
 import { STILL_STOPPING, homeAt, waitingReason, type Home } from './home.ts'
 import { NODE_FAILURES_MAX } from './ranking.ts'
 import { firstNodeOf, groupAnchorsOf, hasOnlyAnchors } from '../../store/specs/single-host.ts'
+
+/** A task that waits for a report notices this soon that the node has gone down instead. */
+const REPORT_RETRY_MS = 1_000
 
 /** Returns the task's home, or undefined if the task may be assigned to any node. */
 export function findHome(plan: Plan, service: Service, task: Task): Home | undefined {
@@ -53,7 +56,8 @@ export function findFailover(
   data = dataOfTask(plan, task),
 ): Home | undefined {
   const search = data && new HomeSearch(plan, data.service, task)
-  return data && search?.isFree(data) ? search.usableCopy(data) : undefined
+  if (data === undefined || awaitedText(data.store, data.record) !== undefined) return undefined
+  return search?.isFree(data) ? search.usableCopy(data) : undefined
 }
 
 /** Whether the task cannot run on the node with its volumes, and takes them along from there. */
@@ -91,6 +95,9 @@ class HomeSearch {
   dataHome(data: TaskData): Home | undefined {
     const { move, policy } = data
     const home = this.#at(data.current)
+    const awaited = awaitedText(data.store, data.record)
+    if (awaited !== undefined)
+      return { ...heldAt(home, awaited), retryAtMs: this.#plan.context.nowMs + REPORT_RETRY_MS }
     if (move !== undefined && move.phase !== 'checking' && move.phase !== 'checked') {
       const held = heldAt(home, moveText(data.store, data.record))
       return move.toNodeId === '' ? held : { ...held, nextNodeId: move.toNodeId }

@@ -359,6 +359,7 @@ test('a dry run predicts the move of a drain, and the takeover after a removal',
   t.deepEqual(await changesOf(updateNode(swarm.store, drain)), [{ ...move, takenAlong: ['db'] }])
   const [change] = await changesOf(removeNode(swarm.store, { id: 'n1', force: true }))
   t.like(change, { ...move, takenAlong: undefined, leftBehind: { nodeId: 'n1' } })
+  t.true(change?.usesStandby)
   t.truthy(change?.copyTakenMs)
 })
 

@@ -85,11 +85,22 @@ export class FakeFleet {
         setMember(swarm.unreachable, id, !this.#isOnLan(id) || this.offline.has(id))
       for (const node of this.nodes.values())
         if (!swarm.poweredOff.has(node.id) && (await this.#step(node))) isBusy = true
+      this.#markRoutine()
       if (isBusy) stepMs = STEP_MIN_MS
       const nextMs = Math.max(1, Math.min(stepMs, endMs - swarm.clock.monotonicMs()))
       await swarm.settle(nextMs, nextMs)
       isBusy ||= swarm.store.index !== index || swarm.isProposing
       stepMs = isBusy ? STEP_MIN_MS : Math.min(4 * stepMs, STEP_MAX_MS)
+    }
+  }
+
+  #markRoutine(): void {
+    const { contents } = this.disks
+    contents.routine.clear()
+    for (const node of this.nodes.values()) {
+      const sides = [...node.sides].filter(([, side]) => side.isRoutine)
+      const names = sides.flatMap(([key]) => node.tasksIn(key).flatMap((t) => contents.namesOf(t)))
+      for (const name of names) contents.routine.add(`${node.id}/${name}`)
     }
   }
 

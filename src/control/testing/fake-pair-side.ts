@@ -6,6 +6,8 @@ import { RELIEF_TIMEOUT_MS, TakeoverRule } from '../../store/takeover-rule.ts'
 import type { Activity, DataState, PairMessage, Verdict } from '../../store/takeover-rule.ts'
 import type { FakeVolumes } from './fake-volumes.ts'
 
+const REPORTED_SILENCE_MS = 6_000
+
 export class FakePairSide {
   pair: Pair
   rule: TakeoverRule
@@ -37,6 +39,12 @@ export class FakePairSide {
   get request(): string | undefined {
     const { id, untilMs = 0 } = this.#relief ?? {}
     return this.#clock.monotonicMs() < untilMs ? id : undefined
+  }
+
+  get isRoutine(): boolean {
+    const { rule, verdict } = this
+    const isHeard = rule.silentMs(this.#clock.monotonicMs()) < REPORTED_SILENCE_MS
+    return isHeard && verdict === (rule.isPrimary ? 'run' : 'stand-by')
   }
 
   get message(): PairMessage {

@@ -7,7 +7,12 @@ import { features } from '../../store/features.ts'
 import { firstVersion, newBranch, nextGeneration } from '../../store/specs/volume-version.ts'
 import type { VolumeVersion } from '../../store/specs/volume-version.ts'
 import type { Task, TaskStatus } from '../../store/tables/tasks.ts'
-import { isUnchangedCopy, storedVolumeId, type VolumeReport } from '../../store/tables/volumes.ts'
+import {
+  isUnchangedCopy,
+  nextReport,
+  storedVolumeId,
+  type VolumeReport,
+} from '../../store/tables/volumes.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import { checkStart, type VolumeStep } from '../volumes/start-check.ts'
 import { persistentMounts, volumeNames } from '../model/task-volumes.ts'
@@ -29,6 +34,8 @@ export class FakeVolumes {
   readonly all = new Map<string, FakeVolume>()
   /** Task ID → the number of writes that it has made. */
   readonly writes = new Map<string, number>()
+  /** The paths of the volumes that their pairs are copying routinely. */
+  readonly routine = new Set<string>()
   /** The number of volumes that have been renamed. */
   keptCount = 0
   readonly #swarm: FakeSwarm
@@ -131,11 +138,15 @@ export class FakeVolumes {
     for (const path of new Set([...this.all.keys(), ...this.#reported.keys()])) {
       const [nodeId = '', name = ''] = path.split('/')
       const report = this.all.get(path)?.report
-      if (report === this.#reported.get(path)) continue
+      const before = this.#reported.get(path)
+      if (report === before) continue
       if (unreachable.has(nodeId) || store.get('nodes', nodeId) === undefined) continue
-      this.#swarm.write(this.#actions(nodeId, name, report ?? this.#removal(path)))
-      if (report === undefined) this.#reported.delete(path)
-      else this.#reported.set(path, report)
+      const isRoutine = features(store).laggingReports && this.routine.has(path)
+      const next = before && report ? nextReport(before, report, isRoutine) : report
+      if (report !== undefined && next === undefined) continue
+      this.#swarm.write(this.#actions(nodeId, name, next ?? this.#removal(path)))
+      if (next === undefined) this.#reported.delete(path)
+      else this.#reported.set(path, next)
     }
   }
 

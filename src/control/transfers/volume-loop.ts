@@ -92,12 +92,20 @@ export class VolumeLoop implements LoopBody {
 
   /** A copy that has changed is verified at once, and a copy that has failed may now succeed. */
   #onReport({ table, before, after }: Change): void {
-    if (table !== 'volumes' || before === undefined || before.state === after?.state) return
+    if (table !== 'volumes' || before === undefined) return
+    if (before.isLagging === true) this.#markHolders(before.name)
+    if (before.state === after?.state) return
     this.#retry(({ job, failures }) => {
       if (!job.volumes.includes(before.name)) return false
       return failures > 0 || (job.phase === 'verifying' && job.toNodeId === before.nodeId)
     })
     this.#components.requestPass()
+  }
+
+  /** A move waits for the reports of a former pair's nodes, unless they are down. */
+  #markHolders(name: string): void {
+    for (const { current } of this.#components.store.find('slotVolumes', 'name', name))
+      this.#mark(current.nodeId)
   }
 
   #retry(isAffected: (entry: Entry) => boolean): void {
@@ -110,6 +118,8 @@ export class VolumeLoop implements LoopBody {
       this.#mark(current.nodeId)
     const isSameState = before?.status.state === after?.status.state
     if (isSameState && isDeepStrictEqual(before?.spec, after?.spec)) return
+    for (const { name, isLagging } of this.#components.store.find('volumes', 'nodeId', id))
+      if (isLagging === true) this.#markHolders(name)
     // A pair may now have a third node for its scheduled copies.
     for (const nodeId of this.#components.emptyPlan()?.indexes.standbysByPartner.groups() ?? [])
       this.#mark(nodeId)

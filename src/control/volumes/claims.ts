@@ -8,9 +8,10 @@ import type { SlotData, VolumeClaim } from '../../store/tables/slot-volumes.ts'
 import { isUnchangedCopy, storedVolumeId } from '../../store/tables/volumes.ts'
 import type { StoredVolume, VolumeReport } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isGone } from '../model/node-condition.ts'
+import { isGone, isUp } from '../model/node-condition.ts'
 import { ownersOf } from '../model/shared-volumes.ts'
 import { isAtSite } from '../model/site-slots.ts'
+import { assumedVersion } from './lagging-reports.ts'
 
 /** How a node's volume differs from the claimed one. */
 export type Mismatch =
@@ -45,13 +46,24 @@ export function isNewer(version: VolumeVersion, other: VolumeVersion): boolean {
   return includes(version, other) && !includes(other, version)
 }
 
+/** Like {@link isNewer}, for reports that may lag. */
+export function isAhead(report: VolumeReport, other: VolumeReport): boolean {
+  return isNewer(assumedVersion(report, other), assumedVersion(other, report))
+}
+
+/** Only one node writes to a branch, so a later generation of it proves a loss on that node. */
+export function isRolledBackFrom(known: readonly VolumeVersion[], found?: VolumeReport): boolean {
+  if (found === undefined || isUnchangedCopy(found)) return false
+  return known.some((each) => each.branch === found.version.branch && isNewer(each, found.version))
+}
+
 /** Without `expected`, the volume only has to exist. */
 export function findShortfall(
   found?: VolumeReport,
   expected?: VolumeVersion,
 ): Mismatch | undefined {
   if (found === undefined) return { type: 'missing' }
-  if (expected === undefined || includes(found.version, expected)) return undefined
+  if (expected === undefined || includes(assumedVersion(found), expected)) return undefined
   return { type: expected.volumeId === found.version.volumeId ? 'older' : 'different' }
 }
 
@@ -68,7 +80,7 @@ export function findMismatch(
   if (shortfall !== undefined || found === undefined || choice === 'existing') return shortfall
   const newer = otherHolders(store, data, name).find((other) => {
     const isSameLine = isUnchangedCopy(found) || other.version.branch === found.version.branch
-    return isSameLine && other.state !== 'changed' && isNewer(other.version, found.version)
+    return isSameLine && other.state !== 'changed' && isAhead(other, found)
   })
   const nodeId = newer?.nodeId ?? findLaterNodeId(store, data, claim, found)
   return nodeId === undefined ? movedMismatch(store, name, found) : { type: 'superseded', nodeId }
@@ -94,14 +106,17 @@ export function findLaterNodeId(
   found: VolumeReport | undefined,
 ): string | undefined {
   if (claimed === undefined || choice !== undefined || data.isNodeRevoked === true) return undefined
-  const own = found?.version ?? claimed
+  // A node that is down cannot say more than it has reported, so its data will count as abandoned.
+  const isAsked = found !== undefined && isUp(store, data.current.nodeId)
+  const own = isAsked ? assumedVersion(found) : (found?.version ?? claimed)
   if (own.volumeId !== claimed.volumeId) return undefined
   const receivers = (data.copies ?? []).filter(({ isLeftover }) => !isLeftover)
   const trustedIds = [found?.otherNodeId, data.standbyNodeId, ...receivers.map((c) => c.nodeId)]
   const sourceId = found && laterSourceId(data, claimed, found)
   // The last report of that source may be on a branch that has been dismissed since.
   const holders = otherHolders(store, sourceId ? { ...data, dismissedBranches: [] } : data, name)
-  const [later, rival] = holders.filter(({ nodeId, state, version }) => {
+  const [later, rival] = holders.filter((holder) => {
+    const [{ nodeId, state }, version] = [holder, assumedVersion(holder, found)]
     if (isGone(store, nodeId) || !isAtSite(store.get('nodes', nodeId), data.site)) return false
     if (found !== undefined && predatesMove(data, found, nodeId)) return false
     if (sourceId !== undefined) return nodeId === sourceId && state !== 'leftover'
@@ -144,9 +159,10 @@ function otherHolders(store: StoreView, data: SlotData, name: string): StoredVol
 export function unmergedVolumes(store: StoreView, data: SlotData): StoredVolume[] {
   return claimsOf(data).flatMap(({ name, version: claimed }) => {
     if (claimed === undefined) return []
-    const own = reportOf(store, data.current.nodeId, name)?.version ?? claimed
-    return otherHolders(store, data, name).filter(({ state, version }) => {
-      return state === 'live' && version.volumeId === claimed.volumeId && !includes(own, version)
+    const own = reportOf(store, data.current.nodeId, name) ?? { version: claimed, state: 'copy' }
+    return otherHolders(store, data, name).filter((other) => {
+      if (other.state !== 'live' || other.version.volumeId !== claimed.volumeId) return false
+      return !includes(own.version, assumedVersion(other, own))
     })
   })
 }

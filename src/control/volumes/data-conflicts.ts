@@ -14,6 +14,7 @@ import { isAtSite, onlySlot } from '../model/site-slots.ts'
 import { isPending, shouldRun } from '../model/task-state.ts'
 import { formatVolumes } from '../model/task-volumes.ts'
 import { claimsOf, reportOf, reportsNamed, startsAfresh, unmergedVolumes } from './claims.ts'
+import { assumedVersion } from './lagging-reports.ts'
 import { hostnameOf, nodeReference, timeText } from './move-text.ts'
 import { allowsNode, hasOneSlot, partnersOf, plainVolumeNames } from './partners.ts'
 import { sitesOfVolume } from './reported-volumes.ts'
@@ -50,7 +51,7 @@ export function divergedVolumes(store: StoreView, record: SlotVolumes): StoredVo
 /** Whether the claimed branch has writes, on any node, that the volume lacks. */
 function hasForked(store: StoreView, record: SlotVolumes, volume: StoredVolume): boolean {
   const claimed = claimsOf(record).find(({ name }) => name === volume.name)?.version
-  const reported = reportsNamed(store, volume.name).map(({ version }) => version)
+  const reported = reportsNamed(store, volume.name).map((each) => assumedVersion(each, volume))
   return [claimed ?? [], reported]
     .flat()
     .some((version) => version.branch === claimed?.branch && !includes(volume.version, version))
@@ -150,7 +151,7 @@ function holdersOf({ store, record }: SlotDataView, names: readonly string[]): S
         return isAbandoned || (claimed ?? version).volumeId === version.volumeId
       })
     })
-    .toSorted((a, b) => b.version.generation - a.version.generation)
+    .toSorted((a, b) => assumedVersion(b).generation - assumedVersion(a).generation)
   return holders.filter((holder) => holder === holders.find((h) => h.nodeId === holder.nodeId))
 }
 

@@ -17,6 +17,7 @@ import {
   type FinishedCopy,
   type Route,
 } from './copy-records.ts'
+import { awaitedNodeId } from './lagging-reports.ts'
 import { hostnameOf } from './move-text.ts'
 import { dataOfRecord } from './slot-data.ts'
 
@@ -59,6 +60,7 @@ export function readySteps(store: StoreView, fromNodeId: string): MoveStep[] {
 }
 
 function canCopy(store: StoreView, step: MoveStep): boolean {
+  if (step.records.some((record) => awaitedNodeId(store, record))) return false
   // The planner may need several passes to write the records of a large group.
   if (otherOwners(store, step).some((each) => dataOfRecord(store, each)?.isMovable)) return false
   return step.phase === 'first-copy' || usersOf(store, step.fromNodeId, step.volumes).length === 0

@@ -4,6 +4,7 @@ import type { SlotData } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { formatVolumes } from '../model/task-volumes.ts'
 import { completeCopies } from './copy-records.ts'
+import { UNKNOWN_TIME_MS, awaitedNodeId } from './lagging-reports.ts'
 import { releaseForMoves } from './older-formats.ts'
 
 /** Each takeover adds kept volumes, so a notice names only the newest. */
@@ -38,11 +39,20 @@ export function ageText(ageMs: number): string {
 export function copyText(store: StoreView, data: SlotData, nodeId: string): string {
   const { takenMs = 0 } = completeCopies(data).find((copy) => copy.nodeId === nodeId) ?? {}
   const location = `on node ${hostnameOf(store, nodeId)}`
-  return `the copy of ${formatVolumes(data.current.volumes)} ${location} from ${timeText(takenMs)}`
+  const time = takenMs === UNKNOWN_TIME_MS ? '' : ` from ${timeText(takenMs)}`
+  return `the copy of ${formatVolumes(data.current.volumes)} ${location}${time}`
+}
+
+/** Returns the reason to wait, while a node of a former pair has not said what it has. */
+export function awaitedText(store: StoreView, data: SlotData): string | undefined {
+  const nodeId = awaitedNodeId(store, data)
+  const version = `its version of ${formatVolumes(data.current.volumes)}`
+  return nodeId && `waiting for node ${hostnameOf(store, nodeId)} to report ${version}`
 }
 
 /** Describes the progress of a move from a node that is up. */
-export function moveText(store: StoreView, { current, move }: SlotData): string {
+export function moveText(store: StoreView, data: SlotData): string {
+  const { current, move } = data
   const subject = `${formatVolumes(current.volumes)} from ${current.hostname}`
   const release = releaseForMoves(store)
   if (release) return `cannot move ${subject} until all nodes have Skein ${release} or later`
@@ -51,7 +61,7 @@ export function moveText(store: StoreView, { current, move }: SlotData): string 
     return `preparing to move ${subject}`
   const route = `${subject} to ${hostnameOf(store, move.toNodeId)}`
   const step = move.phase === 'first-copy' ? 'first copy' : 'final copy'
-  if (move.error === undefined) return `moving ${route} (${step})`
+  if (move.error === undefined) return `moving ${route} (${awaitedText(store, data) ?? step})`
   if (move.isCheckError === true) return `cannot move ${route}: ${move.error}`
   return `cannot move ${route}: the ${step} failed: ${move.error}`
 }

@@ -22,8 +22,9 @@ import { isGlobal } from '../model/service-mode.ts'
 import { ownersOf, usersOf } from '../model/shared-volumes.ts'
 import { isAtSite, siteOfSlot } from '../model/site-slots.ts'
 import { shouldRun } from '../model/task-state.ts'
-import { claimsOf, isNewer, reportOf, reportsNamed } from './claims.ts'
+import { claimsOf, isAhead, reportOf, reportsNamed } from './claims.ts'
 import { locationOn, withFields } from './copy-records.ts'
+import { UNKNOWN_TIME_MS } from './lagging-reports.ts'
 import { allowsNode } from './partners.ts'
 
 /** Maximum number of volume IDs that a slot remembers. The oldest is forgotten first. */
@@ -31,7 +32,7 @@ const VOLUME_IDS_MAX = 32
 
 /**
  * Returns the data with the copies that nodes have reported of its volumes. Nothing says that they
- * were made on request, so they count as leftovers.
+ * were made on request, so they count as leftovers. One whose report lags may be the newest.
  */
 export function withReportedCopies<T extends SlotData>(store: StoreView, data: T): T {
   const copies = claimsOf(data).flatMap(({ name, version: claimed }) => {
@@ -40,12 +41,16 @@ export function withReportedCopies<T extends SlotData>(store: StoreView, data: T
     return reportsNamed(store, name)
       .filter((report) => report.nodeId !== data.current.nodeId && isUnchangedCopy(report))
       .filter((copy) => includes(version, copy.version) || includes(copy.version, version))
-      .toSorted((a, b) => a.version.generation - b.version.generation)
-      .map(({ nodeId, otherNodeId = nodeId, takenMs = 0 }, index): VolumeCopy => {
+      .toSorted((a, b) => possibleGeneration(a) - possibleGeneration(b))
+      .map(({ nodeId, otherNodeId = nodeId, takenMs = UNKNOWN_TIME_MS }, index): VolumeCopy => {
         return { nodeId, volume: name, sourceNodeId: otherNodeId, takenMs, index, isLeftover: true }
       })
   })
   return withFields(data, { copies })
+}
+
+function possibleGeneration({ version, isLagging }: StoredVolume): number {
+  return isLagging === true ? Number.MAX_SAFE_INTEGER : version.generation
 }
 
 /**
@@ -139,8 +144,8 @@ export function newestUnclaimed(store: StoreView, task: Task, name: string): Sto
     const isOwner = (owner: SlotData): boolean => !site || (owner.site ?? site) === site
     return !ownersOf(store, nodeId, [name]).some(isOwner) && !strangers.some(shouldRun)
   })
-  const isOutdated = ({ version }: StoredVolume): boolean =>
-    reports.some((other) => other.state !== 'changed' && isNewer(other.version, version))
+  const isOutdated = (report: StoredVolume): boolean =>
+    reports.some((other) => other.state !== 'changed' && isAhead(other, report))
   return reports
     .filter((report) => !isOutdated(report))
     .toSorted((a, b) => rank(a) - rank(b) || b.meta.version - a.meta.version)

@@ -22,6 +22,7 @@ import { replicasOf, serviceMode } from '../model/service-mode.ts'
 import { isAtSite, nodesAt, siteOfSlot } from '../model/site-slots.ts'
 import { formatVolumes, localVolumeNames } from '../model/task-volumes.ts'
 import { reportOf, reportsNamed } from './claims.ts'
+import { assumedVersion } from './lagging-reports.ts'
 import { storable } from './older-formats.ts'
 import { findSlotData } from './volume-records.ts'
 import { isGroupAnchor } from '../../store/specs/single-host.ts'
@@ -146,8 +147,8 @@ function withLatestData(store: StoreView, saved: SavedVolumes): readonly Node[] 
     .flatMap(({ id }) => saved.volumes.flatMap((name) => reportOf(store, id, name) ?? []))
     .find(isUnchangedCopy)
   if (copy === undefined) return nodes
-  const [original, rival] = reportsNamed(store, copy.name).filter(({ version, state }) => {
-    return state === 'live' && includes(version, copy.version)
+  const [original, rival] = reportsNamed(store, copy.name).filter((report) => {
+    return report.state === 'live' && includes(assumedVersion(report), copy.version)
   })
   return original && !rival ? [defined(store.get('nodes', original.nodeId), 'a member')] : undefined
 }

@@ -2,6 +2,7 @@
  * Decides, on a task's node, whether the task may start on the volumes that are on the disk. It
  * reads only the node's replica, so it also guards the restarts of a node that is cut off.
  */
+import { features } from '../../store/features.ts'
 import { requiredVolumes } from '../../store/specs/compose-mounts.ts'
 import { slotVolumesId, type VolumeClaim } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -13,6 +14,7 @@ import {
   findMismatch,
   findShortfall,
   isNewer,
+  isRolledBackFrom,
   mismatchText,
   reportsNamed,
   substituteVolumeId,
@@ -118,9 +120,7 @@ function obstacle(check: Check): string | undefined {
   const { name, choice } = claim
   const mayStartEmpty = policy.onLoss === 'copy-or-empty' && verified === undefined
   if (verified?.includes(name))
-    return isRolledBack(store, name, found)
-      ? mismatchText(store, name, { type: 'older' })
-      : undefined
+    return isRolledBack(check) ? mismatchText(store, name, { type: 'older' }) : undefined
   if (task.nodeId === current.nodeId) {
     const mismatch = findMismatch(store, record, claim, found)
     const waits = mismatch && (!mayStartEmpty || choice || hasBetterData(data, mismatch))
@@ -153,12 +153,14 @@ function failoverObstacle({ task, data, claim, found }: Check): string | undefin
   return mismatchText(data.store, claim.name, shortfall)
 }
 
-/** Only this node writes to its branch, so a later generation elsewhere proves a loss here. */
-function isRolledBack(store: StoreView, name: string, found: VolumeReport | undefined): boolean {
-  if (found === undefined || isUnchangedCopy(found)) return false
-  return reportsNamed(store, name).some(({ version }) => {
-    return version.branch === found.version.branch && isNewer(version, found.version)
-  })
+/** The slot's claim stands in for the report of a standby that fell silent while it lagged. */
+function isRolledBack({ data: { store, record }, claim: { name }, found }: Check): boolean {
+  const claims = features(store).laggingReports ? claimsOf(record) : []
+  const known = [...reportsNamed(store, name), ...claims.filter((claim) => claim.name === name)]
+  return isRolledBackFrom(
+    known.flatMap(({ version }) => version ?? []),
+    found,
+  )
 }
 
 /** Even a task that may start empty does not do so while better data is known to exist. */
@@ -180,7 +182,10 @@ function stepFor({ task, data, claim, found }: Check): VolumeStep | undefined {
   }
   // A copy starts a new branch anyway when it is written.
   if (isUnchangedCopy(found)) return undefined
-  const known = [...reportsNamed(store, name).map(({ version }) => version), claimed ?? []].flat()
+  const reports = reportsNamed(store, name)
+  const known = [...reports.map(({ version }) => version), claimed ?? []].flat()
   const isBehind = known.some((version) => isNewer(version, found.version))
-  return isBehind ? { type: 'branch' } : undefined
+  // An operator may have chosen older data than that of a silent node, which must not lose its own.
+  const mayBeBehind = choice !== undefined && reports.some(({ isLagging }) => isLagging)
+  return isBehind || mayBeBehind ? { type: 'branch' } : undefined
 }

@@ -41,6 +41,7 @@ const schemas = {
     allowsStretching: z.boolean().optional(),
     keptAs: volumes(),
   }),
+  snapshots: pairVolumes(),
   inspectResult: z.array(z.enum(['copy', 'other', 'missing'])).max(VOLUMES_MAX),
 }
 

@@ -1,21 +1,31 @@
 /** Runs this node's side of one pair's copies, and guards the pair's volumes. */
 import type { LocalPair, PairCopy } from '../../../agent/standby/interfaces.ts'
-import { SwarmError } from '../../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../../base/errors.ts'
+import { isRolledBackFrom, mismatchText } from '../../../control/volumes/claims.ts'
 import { hostnameOf } from '../../../control/volumes/move-text.ts'
+import { features } from '../../../store/features.ts'
 import type { LoopHandle, Loops } from '../../../store/loops/loop.ts'
 import type { PairGuard, PairVerdict } from '../../../volumes/pair-guard.ts'
-import type { PairRequest } from '../messages.ts'
-import type { RefreshStatus } from '../methods.ts'
+import { decodeMessage, type PairRequest } from '../messages.ts'
+import { PAIR_METHOD, type PairVolume, type RefreshStatus } from '../methods.ts'
 import { restoreKeptBranch } from './kept-branch.ts'
 import { PairData, type PairComponents } from './pair-data.ts'
 import { PrimarySide } from './primary-side.ts'
 import { StandbySide } from './standby-side.ts'
+
+/** The standby answers from memory. */
+const ANSWER_TIMEOUT_MS = 2_000
+/** A standby that sends heartbeats but does not answer delays a start for this long. */
+const ANSWER_WAIT_MS = 5_000
 
 export class PairVolumes implements AsyncDisposable {
   readonly data: PairData
   readonly #components: PairComponents
   readonly #loop: LoopHandle
   #side: PrimarySide | StandbySide
+  /** The volumes that this pair has marked as routine. */
+  #routine: readonly string[] = []
+  #unansweredSinceMs: number | undefined
 
   constructor(components: PairComponents & { readonly loops: Loops }, local: LocalPair) {
     this.#components = components
@@ -38,6 +48,7 @@ export class PairVolumes implements AsyncDisposable {
   update(local: LocalPair): void {
     const isNewTurn = local.turn !== this.data.local.turn
     this.data.update(local)
+    this.#markRoutine(local.isRoutine === true ? this.data.names : [])
     if (isNewTurn) {
       this.#side.interrupt()
       this.#side = this.#newSide()
@@ -48,7 +59,10 @@ export class PairVolumes implements AsyncDisposable {
   async onRequest({ turn, body }: PairRequest): Promise<unknown> {
     if (turn !== this.data.local.turn)
       throw new SwarmError('UNAVAILABLE', 'the two nodes do not agree on the primary yet')
-    if (this.#side instanceof StandbySide) return await this.#side.onRequest(body)
+    if (this.#side instanceof StandbySide)
+      return body.type === 'ask'
+        ? (this.data.record?.volumes ?? [])
+        : await this.#side.onRequest(body)
     if (body.type !== 'ask') throw new SwarmError('PERMISSION_DENIED', 'it is the primary')
     this.#loop.wake()
     return null
@@ -67,14 +81,14 @@ export class PairVolumes implements AsyncDisposable {
     await this.#forget(names.filter((name) => data.claimOf(name)?.choice !== undefined))
     const verified = names.filter((name) => data.recorded(name) !== undefined)
     await data.examine(verified, 'verify')
-    const lost = verified.filter((name) => data.lossOf(name) !== undefined)
-    if (lost.length > 0) {
-      const hostname = hostnameOf(this.#components.store, this.#components.nodeId)
-      return waitFor(
-        `node ${hostname} ${lost.map((name) => data.lossOf(name)).join(' and ')}`,
-        lost,
-      )
-    }
+    const { store, nodeId } = this.#components
+    const copied = await this.#askStandby()
+    if (copied === undefined)
+      return waitFor(`node ${hostnameOf(store, data.local.partnerNodeId)} has not answered`, [])
+    const lossOf = (name: string) => data.lossOf(name) ?? this.#rollbackOf(name, copied)
+    const lost = verified.filter((name) => lossOf(name) !== undefined)
+    if (lost.length > 0)
+      return waitFor(`node ${hostnameOf(store, nodeId)} ${lost.map(lossOf).join(' and ')}`, lost)
     if (this.#side instanceof PrimarySide) this.#side.onStarting()
     return { type: 'paired', verified }
   }
@@ -93,7 +107,48 @@ export class PairVolumes implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    this.#markRoutine([])
     await this.#loop[Symbol.asyncDispose]()
+  }
+
+  #markRoutine(names: readonly string[]): void {
+    const { identities } = this.#components.volumes
+    for (const name of [...this.#routine, ...names])
+      identities.setRoutine(name, names.includes(name))
+    this.#routine = names
+  }
+
+  /**
+   * Returns the standby's snapshots, which the replica no longer shows, or undefined if the answer
+   * is worth waiting for. The primary never depends on a standby that is silent or broken.
+   */
+  async #askStandby(): Promise<readonly PairVolume[] | undefined> {
+    const { store, mesh, clock, log } = this.#components
+    const { pair, turn, partner, partnerNodeId } = this.data.local
+    if (partner === undefined || !features(store).laggingReports) return []
+    const request = { pairId: pair.id, turn, body: { type: 'ask' } } as const
+    try {
+      const options = { timeoutMs: ANSWER_TIMEOUT_MS }
+      const answer = await mesh.request(partnerNodeId, PAIR_METHOD, request, options)
+      const snapshots = decodeMessage('snapshots', answer)
+      this.#unansweredSinceMs = undefined
+      return snapshots
+    } catch (error) {
+      if (!isSwarmError(error)) throw error
+      this.#unansweredSinceMs ??= clock.monotonicMs()
+      if (clock.monotonicMs() - this.#unansweredSinceMs < ANSWER_WAIT_MS) return undefined
+      log.warn({ pair: pair.id, err: error }, "starting without the standby's answer")
+      this.#unansweredSinceMs = undefined
+      return []
+    }
+  }
+
+  /** The pair's own record cannot reveal that it was rolled back together with the volume. */
+  #rollbackOf(name: string, copied: readonly PairVolume[]): string | undefined {
+    const { store, volumes } = this.#components
+    const known = copied.filter((volume) => volume.name === name).map(({ version }) => version)
+    if (!isRolledBackFrom(known, volumes.identities.reports.get(name))) return undefined
+    return mismatchText(store, name, { type: 'older' })
   }
 
   async #beforeTrial(names: readonly string[]): Promise<PairVerdict> {

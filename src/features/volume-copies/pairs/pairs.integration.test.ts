@@ -248,10 +248,34 @@ test('a primary whose disk was rolled back does not overwrite the copy', async (
   disks.write('a/db/rows', '12')
   await pair.connect()
   await a.reboot(() => fs.cpSync(image, disk, RECURSIVE))
+  pair.disconnect()
   await a.run()
-  await pair.settled()
+  await pair.connect()
   t.regex(String(a.copy.error), /has an older or different version of volume db/)
   t.is(rows('b/db'), '12')
+})
+
+test('a primary asks its standby before a start, and waits if it was rolled back', async (t) => {
+  const { pair, a, disks } = await setUp(t)
+  const [disk, image] = [join(disks.directory, 'a'), join(disks.directory, 'image')]
+  fs.cpSync(disk, image, RECURSIVE)
+  for (const rows of ['12', '123']) {
+    disks.write('a/db/rows', rows)
+    await pair.connect()
+  }
+  await a.stop()
+  t.is(await a.open(), undefined)
+  await a.reboot(() => fs.cpSync(image, disk, RECURSIVE))
+  t.is(await a.open(), 'waiting for its data: node host-a has an older version of volume db')
+})
+
+test('a standby that does not answer delays a start only briefly', async (t) => {
+  const { pair, a, b } = await setUp(t)
+  await a.stop()
+  await b.close()
+  t.is(await a.open(), 'waiting for its data: node host-b has not answered')
+  pair.skippedMs += 5_000
+  t.is(await a.open(), undefined)
 })
 
 test('after an operator has chosen to start empty, the standby sets its copy aside', async (t) => {
