@@ -170,12 +170,17 @@ const FEATURES: readonly CliFeature[] = Object.values(features)
 /** Top-level commands, such as `skein ps`. */
 export const COMMANDS = withFeatures(CORE_COMMANDS, ({ commands }) => commands)
 
-/** Command groups, such as `skein service`. */
+/** Command groups, such as `skein service`. A command uses the entries of only one. */
 export const GROUPS: Readonly<Record<string, Group>> = Object.fromEntries(
-  Object.entries(withFeatures(CORE_GROUPS, ({ groups }) => groups)).map(([name, group]) => {
-    const entries = withFeatures(group.entries, ({ subcommands }) => subcommands?.[name])
-    return [name, { ...group, entries }]
-  }),
+  Object.entries(withFeatures(CORE_GROUPS, ({ groups }) => groups)).map(([name, group]) => [
+    name,
+    {
+      short: group.short,
+      get entries() {
+        return withFeatures(group.entries, ({ subcommands }) => subcommands?.[name])
+      },
+    },
+  ]),
 )
 
 /** Returns a hook of every feature that has it. */
