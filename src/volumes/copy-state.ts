@@ -22,7 +22,8 @@ import { writeFileDurably } from '../base/durable-file.ts'
 import { readJsonFile } from '../base/json-file.ts'
 import { Lazy } from '../base/lazy.ts'
 import type { Logger } from '../base/log.ts'
-import { makeDirectoryDurably, removeDurably } from '../host/files/durable-directory.ts'
+import { removeDurably } from '../host/files/durable-directory.ts'
+import { saveJsonDurably } from '../host/files/durable-json.ts'
 import type { Volume, VolumeCopy } from '../store/specs/local-volume.ts'
 import { saveIdentities, type IdentityEntry } from './identity-file.ts'
 import { Semaphore } from '../base/semaphore.ts'
@@ -169,8 +170,7 @@ export class CopyState {
   }
 
   async mark(name: string, marker: CopyMarker): Promise<void> {
-    await makeDirectoryDurably(join(this.root, '.copies', name), 0o700)
-    await writeFileDurably(this.path(name, 'marker'), Buffer.from(JSON.stringify(marker)))
+    await saveJsonDurably(this.path(name, 'marker'), marker)
   }
 
   /** Removes the marker if the files, which have this fingerprint, were edited on the host. */

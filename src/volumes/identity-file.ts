@@ -6,11 +6,10 @@
  */
 import { existsSync } from 'node:fs'
 import { open, opendir, stat } from 'node:fs/promises'
-import { dirname } from 'node:path'
-import { writeFileDurably } from '../base/durable-file.ts'
 import { ignoreErrno, isSwarmError } from '../base/errors.ts'
 import { readJsonFile } from '../base/json-file.ts'
-import { makeDirectoryDurably, removeDurably } from '../host/files/durable-directory.ts'
+import { removeDurably } from '../host/files/durable-directory.ts'
+import { saveJsonDurably } from '../host/files/durable-json.ts'
 import { isExternalVolume, type Volume } from '../store/specs/local-volume.ts'
 import type { VolumeReport } from '../store/tables/volumes.ts'
 
@@ -57,13 +56,12 @@ export async function saveIdentities(
   entries: readonly IdentityEntry[],
 ): Promise<void> {
   if (entries.length === 0) return existsSync(path) ? await removeDurably(path) : undefined
-  await makeDirectoryDurably(dirname(path), 0o700)
-  const content = Buffer.from(JSON.stringify(entries.slice(0, ENTRIES_MAX)))
+  const kept = entries.slice(0, ENTRIES_MAX)
   try {
-    await writeFileDurably(path, content)
+    await saveJsonDurably(path, kept)
   } catch (error) {
     const isFull = isSwarmError(error, 'STORAGE_FULL') && existsSync(path)
-    if (!isFull || !(await maybeOverwrite(path, content))) throw error
+    if (!isFull || !(await maybeOverwrite(path, Buffer.from(JSON.stringify(kept))))) throw error
   }
 }
 

@@ -1,10 +1,10 @@
 /** Stores which turn this node's volumes are from, in one file per pair. */
 import { join } from 'node:path'
 import * as z from 'zod'
-import { writeFileDurably } from '../../../base/durable-file.ts'
 import { listDirectory, readJsonFile } from '../../../base/json-file.ts'
 import { SerialQueues } from '../../../base/serial-queue.ts'
-import { makeDirectoryDurably, removeDurably } from '../../../host/files/durable-directory.ts'
+import { removeDurably } from '../../../host/files/durable-directory.ts'
+import { saveJsonDurably } from '../../../host/files/durable-json.ts'
 import { count, pairVolumes, type PairVolume } from '../methods.ts'
 
 export interface PairRecord {
@@ -53,10 +53,7 @@ export class PairRecords {
   /** The record applies immediately, even if it cannot be stored. @throws STORAGE_FULL */
   save(pairId: string, record: PairRecord): Promise<void> {
     this.#records.set(pairId, record)
-    return this.#queues.run(pairId, async () => {
-      await makeDirectoryDurably(this.#directory, 0o700)
-      await writeFileDurably(join(this.#directory, pairId), Buffer.from(JSON.stringify(record)))
-    })
+    return this.#queues.run(pairId, () => saveJsonDurably(join(this.#directory, pairId), record))
   }
 
   async remove(pairId: string): Promise<void> {

@@ -2,9 +2,8 @@
  * A layer that is being downloaded. Chunks that exist in other local layers are reused and the
  * others are fetched. Available chunks can be served to peers during the download.
  */
-import { mkdir, readFile } from 'node:fs/promises'
-import { writeFileDurably } from '../../../base/durable-file.ts'
-import { ignoreErrno } from '../../../base/errors.ts'
+import { mkdir, readFile, writeFile } from 'node:fs/promises'
+import { asStorageError, ignoreErrno } from '../../../base/errors.ts'
 import { sha256, type Digest } from '../../oci/digest.ts'
 import type { DiskReserve } from '../../storage/disk-reserve.ts'
 import { ChunkFile } from '../chunk-file.ts'
@@ -67,7 +66,10 @@ export class PartialLayer implements ChunkSource {
     if (storedIndex === undefined || !Buffer.from(encoded).equals(storedIndex)) {
       await removeTree(directory)
       await mkdir(directory, { recursive: true, mode: 0o700 })
-      await writeFileDurably(`${directory}/index`, encoded)
+      // Like the chunks, the index is verified instead of synced.
+      await writeFile(`${directory}/index`, encoded, { mode: 0o600 }).catch((error: unknown) => {
+        throw asStorageError(`file ${directory}/index`, error)
+      })
     }
     const { digests: keys, metadataCount } = index
     const query = { keys, keyBytes: CHUNK_DIGEST_BYTES, metadataCount }
