@@ -2,21 +2,37 @@
  * Stores the result of a volume's last scan, and a summary that is enough to recognise an unchanged
  * volume. Both are valid only until the next boot, because a power cut can keep a write and lose
  * its timestamp. For the same reason, they are not synced.
+ *
+ * A scan has a line for each file. Changes are appended, and a later line replaces an earlier one.
  */
 import { randomBytes } from 'node:crypto'
+import { appendFileSync, statSync, type Stats } from 'node:fs'
 import { mkdir, open, rename, rm, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { ignoreErrno } from '../../base/errors.ts'
+import { isDeepStrictEqual } from 'node:util'
+import { defined } from '../../base/assert.ts'
+import { ignoreErrno, isDiskFullError } from '../../base/errors.ts'
 import { readJsonFile } from '../../base/json-file.ts'
 import { PackedMap } from '../../base/packed-map.ts'
 import { bytesAboveReserve } from '../../host/disk-space.ts'
 import { bootId } from '../../host/process-identity.ts'
 import type { Digest } from '../../image/oci/digest.ts'
 import { linesOf } from './lines.ts'
-import { ScannedFiles, type FileScan } from './scanned-files.ts'
+import { ScannedFiles, type FileScan, type ScannedSegment } from './scanned-files.ts'
+import { byIndex } from './segments.ts'
 import { CHECKSUM_KEY_BYTES, type TreeProof } from './tree-checksum.ts'
 
 const PIECE_LENGTH = 64 << 10
+/** The file is rewritten if more files have changed, or their lines are longer. */
+const APPENDED = { filesMax: 10_000, lengthMax: 4 << 20 }
+/** Follows the boot ID, so that release 0.4.0 ignores a scan that it would misread. */
+const FORMAT = ' 2'
+
+/** A number stands for the segment with that index in the file's previous line. */
+type Line = readonly [
+  inode: string,
+  scan: Omit<FileScan, 'segments'> & { readonly segments: readonly (ScannedSegment | number)[] },
+]
 
 /** What a copy needs to know about a volume that it does not have to send or receive. */
 export interface VolumeSummary {
@@ -38,6 +54,16 @@ export interface StoredScan {
   /** The key of the checksums. */
   readonly key: Buffer
   readonly files: ScannedFiles
+  /** Unset if the whole scan has to be written. */
+  saved?: SavedScan | undefined
+}
+
+interface SavedScan {
+  /** The file's inode and ctime, and the end of its last complete line. */
+  readonly stamp: string
+  readonly sizeBytes: number
+  /** What the file says about each inode that has changed since. */
+  readonly outdated: Map<string, FileScan | undefined>
 }
 
 export function emptyScan(): StoredScan {
@@ -47,8 +73,23 @@ export function emptyScan(): StoredScan {
 /** Returns an empty scan if there is no valid one. */
 export async function loadScan(path: string): Promise<StoredScan> {
   const files = new ScannedFiles()
-  const key = await readScan(path, bootId(), (inode, scan) => files.set(inode, scan))
-  return key === undefined ? emptyScan() : { key, files }
+  const found = await readScan(path, bootId() + FORMAT, ([inode, scan]) => {
+    const earlier = scan.segments.some((segment) => typeof segment === 'number')
+      ? byIndex(files.get(inode)?.segments)
+      : undefined
+    const segments = scan.segments.map((segment) =>
+      typeof segment === 'number' ? defined(earlier?.get(segment), 'a segment') : segment,
+    )
+    files.set(inode, { ...scan, segments })
+  })
+  return found === undefined ? emptyScan() : { ...found, files }
+}
+
+/** Call when a file's scan, which was `old`, changes. */
+export function noteChange(scan: StoredScan, inode: string, old: FileScan | undefined): void {
+  const { outdated } = scan.saved ?? {}
+  if (outdated?.has(inode) === false) outdated.set(inode, old)
+  if (outdated !== undefined && outdated.size > APPENDED.filesMax) scan.saved = undefined
 }
 
 /** Returns the stamp of each scanned file, or '', by its inode number, even after a reboot. */
@@ -56,7 +97,7 @@ export async function loadScannedStamps(path: string): Promise<PackedMap<string>
   const stamps = new PackedMap<string>()
   try {
     // A device may get another number at each boot.
-    await readScan(path, undefined, (key, { stamp = '' }) =>
+    await readScan(path, undefined, ([key, { stamp = '' }]) =>
       stamps.set(key.replace(/^\d+:/, ''), stamp),
     )
     return stamps
@@ -67,23 +108,27 @@ export async function loadScannedStamps(path: string): Promise<PackedMap<string>
   }
 }
 
-/** Returns the scan's key, or undefined if there is no scan or it is from another boot. */
+/** Returns undefined if there is no scan or it is from another boot. */
 async function readScan(
   path: string,
-  requiredBootId: string | undefined,
-  onFile: (inode: string, scan: FileScan) => void,
-): Promise<Buffer | undefined> {
+  requiredHead: string | undefined,
+  onLine: (line: Line) => void,
+): Promise<Omit<StoredScan, 'files'> | undefined> {
   await using file = await open(path).catch(ignoreErrno('ENOENT'))
   if (file === undefined) return undefined
+  const stamp = stampOf(await file.stat())
   const head: string[] = []
+  let sizeBytes = 0
   for await (const lines of linesOf(file.createReadStream())) {
     const start = Math.max(0, 2 - head.length)
     head.push(...lines.slice(0, start))
-    if (requiredBootId !== undefined && head[0] !== requiredBootId) return undefined
+    if (requiredHead !== undefined && head[0] !== requiredHead) return undefined
     // The cast is safe because only this module writes the file.
-    for (const line of lines.slice(start)) onFile(...(JSON.parse(line) as [string, FileScan]))
+    for (const line of lines.slice(start)) onLine(JSON.parse(line) as Line)
+    for (const line of lines) sizeBytes += line.length + 1
   }
-  return head[1] === undefined ? undefined : Buffer.from(head[1], 'base64')
+  if (head[1] === undefined) return undefined
+  return { key: Buffer.from(head[1], 'base64'), saved: { stamp, sizeBytes, outdated: new Map() } }
 }
 
 export async function loadSummary(path: string): Promise<StoredSummary | undefined> {
@@ -94,12 +139,50 @@ export async function loadSummary(path: string): Promise<StoredSummary | undefin
 
 export async function saveScan(path: string, scan: StoredScan): Promise<void> {
   await removeSummary(path)
+  if (maybeAppend(path, scan)) return
+  scan.saved = undefined
   await replace(path, encodeScan(scan), scan.files.jsonBytesMax)
+}
+
+/** This is synchronous, so that no other copy of the volume can save between check and write. */
+function maybeAppend(path: string, scan: StoredScan): boolean {
+  const { saved, files } = scan
+  const stats = statSync(path, { throwIfNoEntry: false })
+  if (stats === undefined || stampOf(stats) !== saved?.stamp) return false
+  if (stats.size !== saved.sizeBytes) return false
+  let text = ''
+  for (const [inode, old] of saved.outdated) {
+    const file = files.get(inode)
+    if (file !== undefined) text += `${JSON.stringify(lineOf(inode, file, old))}\n`
+    if (text.length > APPENDED.lengthMax) return false
+  }
+  const sizeBytes = stats.size + text.length
+  if (sizeBytes > 2 * files.jsonBytesMax + PIECE_LENGTH) return false
+  try {
+    appendFileSync(path, text)
+  } catch (error) {
+    if (isDiskFullError(error)) return false
+    throw error
+  }
+  scan.saved = { stamp: stampOf(statSync(path)), sizeBytes, outdated: new Map() }
+  return true
+}
+
+function stampOf({ ino, ctimeMs }: Stats): string {
+  return `${ino} ${ctimeMs}`
+}
+
+function lineOf(inode: string, file: FileScan, old: FileScan | undefined): Line {
+  const before = byIndex(old?.segments)
+  const segments = file.segments.map((segment) =>
+    isDeepStrictEqual(segment, before.get(segment.index)) ? segment.index : segment,
+  )
+  return [inode, { ...file, segments }]
 }
 
 /** @yields the boot ID, the key and a line for each file, in pieces */
 function* encodeScan({ key, files }: StoredScan): Generator<string> {
-  let text = `${bootId()}\n${key.toString('base64')}\n`
+  let text = `${bootId()}${FORMAT}\n${key.toString('base64')}\n`
   for (const file of files) {
     text += `${JSON.stringify(file)}\n`
     if (text.length < PIECE_LENGTH) continue

@@ -12,6 +12,7 @@
  */
 import type { FileHandle } from 'node:fs/promises'
 import type { Clock } from '../../base/clock.ts'
+import { Lazy } from '../../base/lazy.ts'
 import { StepSlices } from '../../base/time-slices.ts'
 import { CHUNK_BYTES } from '../../image/chunks/chunker.ts'
 import { SMALL_FILE_BYTES, type FileInfo } from '../../host/files/file-inspection.ts'
@@ -19,7 +20,7 @@ import { openFile } from '../../host/files/rooted-files.ts'
 import { nextDataOffset } from '../../host/system-calls.ts'
 import { EntryListBuilder, type EntryList } from './entry-list.ts'
 import type { Entry } from './entry.ts'
-import { emptyScan, loadScan, loadSummary, saveScan, saveSummary } from './scan-file.ts'
+import { emptyScan, loadScan, loadSummary, noteChange, saveScan, saveSummary } from './scan-file.ts'
 import type { StoredScan, VolumeSummary } from './scan-file.ts'
 import { ScannedFiles, type FileScan, type ScannedSegment } from './scanned-files.ts'
 import { SEGMENT_BYTES, byIndex, chunksOf, keyOf, readAt, segmentLength } from './segments.ts'
@@ -201,6 +202,7 @@ export class VolumeScanner {
     for (const clone of clones) {
       const inode = inodeKey(clone.file)
       const segments = await readSegments(clone, files.get(inode), pass)
+      noteChange(pass.before, inode, files.get(inode))
       files.set(inode, { segments })
       this.#isScanSaved = false
       byPath.set(clone.path, segments)
@@ -217,19 +219,23 @@ export class VolumeScanner {
 
   /** Remembers the content of files that were just written, and that nothing else has open. */
   async assume(entries: EntryList): Promise<Listing> {
-    const findFile = await entries.indexFiles()
-    this.#stored = emptyScan()
-    this.#isScanSaved = false
+    this.#stored ??= await loadScan(this.#paths.scanFile)
     const isTracked = await tracksWrites(this.#paths.root)
     const cutoffNs = isTracked ? toNanoseconds(this.#clock.wallMs()) : NO_CUTOFF_NS
     const isAhead = aheadOf(this.#clock)
+    const index = new Lazy(() => entries.indexFiles())
+    let number = 0
     return await this.#update(
-      (file, _, { prefix }) => {
-        const segments = findFile(prefix + file.name)?.segments
-        const stamp = markedStamp(file, isAhead(file))
-        return segments && (isTracked ? { stamp, segments } : { segments })
+      (file, old, { prefix }) => {
+        const [path, stamp] = [prefix + file.name, markedStamp(file, isAhead(file))]
+        if (old?.stamp === stamp) return old
+        const toScan = (entry: Entry | undefined): FileScan | undefined =>
+          entry && { ...(isTracked && { stamp }), segments: withChecksums(entry.segments, old) }
+        const expected = entries.at(number)
+        if (expected?.path === path) return toScan(expected)
+        return index.get().then((findFile) => toScan(findFile(path)))
       },
-      { checksum: new TreeChecksum(cutoffNs, isAhead) },
+      { checksum: new TreeChecksum(cutoffNs, isAhead), onEntry: () => void (number += 1) },
     )
   }
 
@@ -243,6 +249,7 @@ export class VolumeScanner {
       const kept = segments.filter((segment) => !chunksOf(segment).some(({ key }) => keys.has(key)))
       if (kept.length === segments.length) continue
       files.set(inode, { segments: kept })
+      this.#stored.saved = undefined
       this.#proof = undefined
       this.#isScanSaved = false
     }
@@ -285,7 +292,10 @@ export class VolumeScanner {
         if (scan === undefined || (scan.stamp === undefined && !checksum.isRecent(file)))
           unprovenFiles += 1
         if (scan === undefined) return undefined
-        if (!isSameScan(scan, old)) this.#isScanSaved = false
+        if (!isSameScan(scan, old)) {
+          noteChange(before, inode, old)
+          this.#isScanSaved = false
+        }
         files.set(inode, scan)
         return scan.segments
       }
@@ -300,7 +310,7 @@ export class VolumeScanner {
     }
     const listOptions = { ...options, readsXattrs: true, segmentsOf, visit, onEntry }
     const counts = await listTree(this.#paths.root, listOptions)
-    this.#stored = { key: before.key, files }
+    this.#stored = { ...before, files }
     this.#cutoffNs = checksum.cutoffNs
     if (unprovenFiles === 0) this.#proof = checksum.finish()
     return { ...counts, entries: entries.finish() }
@@ -386,6 +396,14 @@ function* segmentsWithData(
     yield index
     offset = (index + 1) * SEGMENT_BYTES
   }
+}
+
+function withChecksums(segments: readonly Segment[], old: FileScan | undefined): ScannedSegment[] {
+  const earlier = byIndex(old?.segments)
+  return segments.map((segment) => {
+    const before = earlier.get(segment.index)
+    return before?.keys === segment.keys ? before : segment
+  })
 }
 
 function isZero(bytes: Buffer): boolean {
