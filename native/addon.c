@@ -499,7 +499,6 @@ NAPI_MODULE_INIT() {
       {"listNames", NULL, js_list_names, NULL, NULL, NULL, napi_enumerable, NULL},
       {"inspectFiles", NULL, js_inspect_files, NULL, NULL, NULL, napi_enumerable, NULL},
       {"createFiles", NULL, js_create_files, NULL, NULL, NULL, napi_enumerable, NULL},
-      {"linkFiles", NULL, js_link_files, NULL, NULL, NULL, napi_enumerable, NULL},
       {"createCipher", NULL, js_create_cipher, NULL, NULL, NULL, napi_enumerable, NULL},
       {"encrypt", NULL, js_encrypt, NULL, NULL, NULL, napi_enumerable, NULL},
       {"decrypt", NULL, js_decrypt, NULL, NULL, NULL, napi_enumerable, NULL},

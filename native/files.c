@@ -1,5 +1,5 @@
 /*
- * Lists, inspects, creates and links many files of one directory in one job. A round trip to the
+ * Lists, inspects and creates many files of one directory in one job. A round trip to the
  * thread pool for each system call would cost several times as much as the calls themselves.
  *
  * The directory may belong to a running container, so every name is a single component, links are
@@ -49,7 +49,7 @@ struct buffer {
 struct files_job {
   struct job base;
   int directory;
-  int option; /* flags, or the target directory of links */
+  int option; /* flags */
   uint8_t *input;
   size_t input_bytes;
   struct buffer output;
@@ -357,17 +357,6 @@ static int create_run(struct job *base) {
   return 0;
 }
 
-/* ---- linkFiles(source, target, names): the number of links made before the first error (u32) ---- */
-
-static int link_run(struct job *base) {
-  struct files_job *job = (struct files_job *)base;
-  size_t offset = 0;
-  uint32_t count = 0;
-  for (const char *name; (name = take_name(job, &offset)) != NULL; count++)
-    if (linkat(job->directory, name, job->option, name, 0) < 0) break;
-  return append_number(&job->output, count) ? 0 : -ENOMEM;
-}
-
 /* ---- All jobs take (descriptor, number, bytes) and resolve to a Buffer. ---- */
 
 static napi_value files_value(napi_env env, struct job *base) {
@@ -411,8 +400,4 @@ napi_value js_inspect_files(napi_env env, napi_callback_info info) {
 
 napi_value js_create_files(napi_env env, napi_callback_info info) {
   return start_files_job(env, info, "createFiles", create_run);
-}
-
-napi_value js_link_files(napi_env env, napi_callback_info info) {
-  return start_files_job(env, info, "linkFiles", link_run);
 }

@@ -183,7 +183,6 @@ napi_value js_copy_mount(napi_env env, napi_callback_info info);
 napi_value js_list_names(napi_env env, napi_callback_info info);
 napi_value js_inspect_files(napi_env env, napi_callback_info info);
 napi_value js_create_files(napi_env env, napi_callback_info info);
-napi_value js_link_files(napi_env env, napi_callback_info info);
 
 /* Declares a function of the OpenSSL that Node exports. It is NULL if this Node does not. */
 #define OPENSSL extern __attribute__((weak, visibility("default")))

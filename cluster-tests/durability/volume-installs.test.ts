@@ -147,6 +147,29 @@ diskTest('a copy that cannot fit pauses nothing, and resumes when there is room'
   t.like(b.copy, { state: 'current', error: undefined })
 })
 
+diskTest('an installation that fills the disk is finished when there is room', async (t) => {
+  using disk = new SmallDisk(DISK_MIB / 8)
+  await using nodes = await CopyNodes.start({ b: disk.path })
+  nodes.write('a/db/table', randomBytes(4 * TABLE_BYTES))
+  nodes.write('a/db/gone', 'x')
+  await nodes.copy()
+  fs.appendFileSync(nodes.path('a/db/table'), randomBytes(TABLE_BYTES))
+  fs.renameSync(nodes.path('a/db/gone'), nodes.path('a/db/added'))
+  // This leaves room for the journal, but not for the patch.
+  nodes.write('b/.spare', randomBytes(TABLE_BYTES / 10))
+  nodes.beforeStep = ({ type }) => {
+    if (type !== 'install') return
+    disk.fill()
+    fs.rmSync(nodes.path('b/.spare'))
+  }
+  await t.throwsAsync(nodes.copy())
+  await t.throwsAsync(nodes.use('b'), { code: 'ENOSPC' })
+  disk.free()
+  await nodes.node('b').volumes.copies.beforeRead('db')
+  t.true(isDeepStrictEqual(filesOf(nodes, 'b/db'), filesOf(nodes, 'a/db')))
+  t.deepEqual(await nodes.inspect('b', 'db'), ['copy'])
+})
+
 for (const existing of ['replace', 'keep'] as const) {
   diskTest(`a power cut at any step cannot split a copy, with ${existing} (long)`, async (t) => {
     using disk = new PowerDisk(DISK_MIB)

@@ -20,6 +20,8 @@ export class PowerDisk implements Disposable {
   /** The mount point. */
   readonly path: string
   readonly #directory: string
+  /** Set between {@link switchOff} and {@link cutPower}. */
+  isOff = false
   #isMounted = false
 
   /**
@@ -49,10 +51,17 @@ export class PowerDisk implements Disposable {
     return join(this.path, 'ballast')
   }
 
-  /** Discards unsynced writes and mounts the disk again. Kill every process that uses it first. */
-  async cutPower(): Promise<void> {
+  /** Makes every write fail from this moment on. {@link cutPower} then mounts the disk again. */
+  switchOff(): void {
     this.#assertMounted()
     execFileSync('perl', ['-e', SHUTDOWN_SCRIPT, this.path])
+    this.isOff = true
+  }
+
+  /** Discards unsynced writes and mounts the disk again. Kill every process that uses it first. */
+  async cutPower(): Promise<void> {
+    if (!this.isOff) this.switchOff()
+    this.isOff = false
     this.#unmount()
     // The loop device stays busy until the last killed process has exited.
     await until('the disk to be free', () => {

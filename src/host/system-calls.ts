@@ -29,6 +29,7 @@ const setXattrCall = libc.func(
 const getXattrCall = libc.func(
   'intptr_t lgetxattr(const void *path, const void *name, void *value, size_t size)',
 )
+const removeXattrCall = libc.func('int lremovexattr(const void *path, const void *name)')
 const listXattrCall = libc.func('intptr_t llistxattr(const void *path, void *names, size_t size)')
 const seekCall = libc.func('int64_t lseek(int descriptor, int64_t offset, int whence)')
 const setTimesCall = libc.func(
@@ -78,6 +79,11 @@ export function setXattr(path: Uint8Array, name: string | Uint8Array, value: Uin
     setXattrCall(cString(path), cString(Buffer.from(name)), bytes, bytes.length, 0),
     'lsetxattr',
   )
+}
+
+/** Removes an extended attribute without following a symbolic link. */
+export function removeXattr(path: Uint8Array, name: Uint8Array): void {
+  check(removeXattrCall(cString(path), cString(name)), 'lremovexattr')
 }
 
 /** Whether a file has an extended attribute visible to this process. Does not follow links. */

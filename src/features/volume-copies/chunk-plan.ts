@@ -2,8 +2,8 @@
 import { SwarmError } from '../../base/errors.ts'
 import { PackedMap } from '../../base/packed-map.ts'
 import { StepSlices } from '../../base/time-slices.ts'
-import type { EntryList } from '../../volumes/scanning/entry-list.ts'
 import type { Entry } from '../../volumes/scanning/entry.ts'
+import type { ManifestDiff, NumberedEntry } from './manifest-diff.ts'
 import { PlannedPack } from './planned-pack.ts'
 import type { ReceivedChunks } from './received-chunks.ts'
 import {
@@ -18,6 +18,8 @@ import {
 import type { VolumeReader } from './volume-reader.ts'
 
 const STEPS_PER_SLICE = 2_000
+/** Downloading a chunk costs about as much as searching this many files for it. */
+const FILES_PER_DOWNLOAD = 100
 
 /** The states of a chunk that is not in the existing volume. */
 const MISSING = 0
@@ -25,7 +27,7 @@ const REQUESTED = 1
 
 type ChunkLocation = readonly [path: string, offset: number]
 
-/** A file of the new copy, compared with the file that has its path in the existing volume. */
+/** An entry of the new copy, compared with the one that has its path in the existing volume. */
 export interface ComparedFile {
   readonly entry: Entry
   readonly old: Entry | undefined
@@ -36,31 +38,29 @@ export interface ComparedFile {
 export class ChunkPlan {
   /** The chunks that this node lacks. */
   readonly packs: PlannedPack[] = []
-  /** The size of the new copy's data, less the chunks that have already been received. */
-  unreceivedBytes = 0
+  /** The size of the new copy's chunks that have already been received. */
+  receivedBytes = 0
+  readonly diff: ManifestDiff
   readonly #received: ReceivedChunks
-  readonly #findOldFile: (path: string) => Entry | undefined
   /** The changed chunks that have not arrived: their state, or where the volume has them. */
   readonly #locations = new PackedMap<ChunkLocation | typeof MISSING | typeof REQUESTED>()
   readonly #slices = new StepSlices(STEPS_PER_SLICE)
   readonly #hashing = new StepSlices(HASHED_BYTES_PER_SLICE)
 
-  private constructor(received: ReceivedChunks, findOldFile: (path: string) => Entry | undefined) {
+  private constructor(diff: ManifestDiff, received: ReceivedChunks) {
+    this.diff = diff
     this.#received = received
-    this.#findOldFile = findOldFile
   }
 
-  static async create(
-    { entries, oldEntries }: Readonly<Record<'entries' | 'oldEntries', EntryList>>,
-    received: ReceivedChunks,
-  ): Promise<ChunkPlan> {
-    const plan = new ChunkPlan(received, await oldEntries.indexFiles())
+  static async create(diff: ManifestDiff, received: ReceivedChunks): Promise<ChunkPlan> {
+    const plan = new ChunkPlan(diff, received)
     received.resetReads()
-    for (const entry of entries) await plan.#findChanges(entry)
+    for (const numbered of diff.changed()) await plan.#findChanges(plan.compare(numbered))
     if (plan.#locations.size === 0) return plan
-    for (const entry of oldEntries) await plan.#findLocations(entry)
-    let number = 0
-    for (const entry of entries) await plan.#requestMissing(number++, entry)
+    if (plan.#locations.size * FILES_PER_DOWNLOAD < diff.oldEntries.length)
+      for (const [, entry] of diff.outdated()) await plan.#findLocations(entry)
+    else for (const entry of diff.oldEntries) await plan.#findLocations(entry)
+    for (const [number, entry] of diff.changed()) await plan.#requestMissing(number, entry)
     return plan
   }
 
@@ -68,8 +68,8 @@ export class ChunkPlan {
     return this.packs.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
   }
 
-  compare(entry: Entry): ComparedFile {
-    const old = entry.type === 'file' ? this.#findOldFile(entry.path) : undefined
+  compare(numbered: NumberedEntry): ComparedFile {
+    const [[, entry], old] = [numbered, this.diff.oldOf(numbered)]
     if (old === undefined) return { entry, old, changed: entry.segments }
     const before = byIndex(old.segments)
     const changed = entry.segments.filter(({ index, keys }) => before.get(index)?.keys !== keys)
@@ -103,13 +103,11 @@ export class ChunkPlan {
     return bytes
   }
 
-  async #findChanges(entry: Entry): Promise<void> {
-    for (const { index } of entry.segments)
-      this.unreceivedBytes += segmentLength(index, entry.sizeBytes)
-    for (const segment of this.compare(entry).changed) {
+  async #findChanges({ changed }: ComparedFile): Promise<void> {
+    for (const segment of changed) {
       const chunks = chunksOf(segment)
       for (const { key, sizeBytes } of chunks) {
-        if (this.#received.expectRead(key)) this.unreceivedBytes -= sizeBytes
+        if (this.#received.expectRead(key)) this.receivedBytes += sizeBytes
         else this.#locations.set(key, MISSING)
       }
       await this.#slices.maybeYield(chunks.length)

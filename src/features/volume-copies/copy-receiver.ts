@@ -209,9 +209,11 @@ export class CopyReceiver implements AsyncDisposable {
     const sizeBytes = changed.reduce((sum, incoming) => sum + incoming.sizeBytes, 0)
     context.progress.totalBytes = Math.min(sizeBytes, Number.MAX_SAFE_INTEGER)
     for (const incoming of changed) await incoming.build(context)
-    // Files that happen to equal the snapshot may not be on disk yet, unless they are a copy.
-    if (changed.length > 0 || this.#incoming.some(({ wasCopy }) => !wasCopy))
+    for (const incoming of this.#incoming) {
+      if (await incoming.maybeSync()) continue
       await syncFileSystems([this.#components.volumes.copies.root])
+      break
+    }
     return null
   }
 

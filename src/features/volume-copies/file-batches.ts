@@ -1,14 +1,9 @@
 /**
- * Creates the small files of a new tree, and links its unchanged ones, in batches of one directory.
- * The batches run in the thread pool while the caller prepares the next files.
+ * Creates the small files of a new tree in batches of one directory. The batches run in the thread
+ * pool while the caller prepares the next files.
  */
-import {
-  createFiles,
-  encodedBytes,
-  linkFiles,
-  type NamedFile,
-} from '../../host/files/file-creation.ts'
-import { Directory } from '../../host/files/rooted-files.ts'
+import { createFiles, encodedBytes, type NamedFile } from '../../host/files/file-creation.ts'
+import type { Directory } from '../../host/files/rooted-files.ts'
 import { splitPath } from '../../volumes/scanning/manifest.ts'
 
 const BATCH_FILES = 256
@@ -23,21 +18,18 @@ interface QueuedFile extends NamedFile {
 interface Batch {
   readonly parent: string
   readonly files: QueuedFile[]
-  readonly links: string[]
   sizeBytes: number
 }
 
 /** The parent of each file must exist before it is added. Calls must not overlap. */
 export class FileBatches implements AsyncDisposable {
   readonly #tree: Directory
-  readonly #oldVolume: string
   /** Each one results in the files that it could not create. */
   readonly #running: Promise<readonly [PromiseSettledResult<readonly QueuedFile[]>]>[] = []
   #next: Batch | undefined
 
-  constructor(tree: Directory, oldVolume: string) {
+  constructor(tree: Directory) {
     this.#tree = tree
-    this.#oldVolume = oldVolume
   }
 
   /** If the file cannot be created, a later call runs `fallback`, which must report the error. */
@@ -47,13 +39,6 @@ export class FileBatches implements AsyncDisposable {
     const queued = { name, file, fallback }
     batch.files.push(queued)
     batch.sizeBytes += encodedBytes(queued)
-  }
-
-  /** Links a file of the old volume to the same path in the tree. */
-  async link(path: string): Promise<void> {
-    const { parent, name } = splitPath(path)
-    const batch = await this.#batchFor(parent)
-    batch.links.push(name)
   }
 
   /** Waits until all files exist. */
@@ -69,12 +54,10 @@ export class FileBatches implements AsyncDisposable {
   async #batchFor(parent: string): Promise<Batch> {
     const next = this.#next
     const canAdd =
-      next?.parent === parent &&
-      next.files.length + next.links.length < BATCH_FILES &&
-      next.sizeBytes < BATCH_BYTES
+      next?.parent === parent && next.files.length < BATCH_FILES && next.sizeBytes < BATCH_BYTES
     if (canAdd) return next
     await this.#start()
-    this.#next = { parent, files: [], links: [], sizeBytes: 0 }
+    this.#next = { parent, files: [], sizeBytes: 0 }
     return this.#next
   }
 
@@ -88,15 +71,9 @@ export class FileBatches implements AsyncDisposable {
     this.#running.push(Promise.allSettled([this.#run(batch, directory)]))
   }
 
-  async #run({ parent, files, links }: Batch, opened: Directory): Promise<readonly QueuedFile[]> {
+  async #run({ files }: Batch, opened: Directory): Promise<readonly QueuedFile[]> {
     await using directory = opened
-    if (links.length > 0) {
-      await using root = await Directory.openRoot(this.#oldVolume)
-      await using source = await root.findDirectory(parent)
-      await linkFiles(source, directory, links)
-    }
-    const options = { setsOwners: true, setsXattrs: true }
-    return files.length === 0 ? [] : await createFiles(directory, files, options)
+    return await createFiles(directory, files, { setsOwners: true, setsXattrs: true })
   }
 
   async #finishOldest(): Promise<void> {

@@ -1,6 +1,6 @@
 /** One volume on the destination of a copy: its existing files, and the data that has arrived. */
 import { lstat } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { assert } from '../../base/assert.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
@@ -19,8 +19,14 @@ import { mountsIn } from '../../volumes/volume-mount.ts'
 import type { VolumeStore } from '../../volumes/volume-store.ts'
 import { ChunkPlan } from './chunk-plan.ts'
 import type { PlannedPack } from './planned-pack.ts'
-import type { FilePatch } from '../../volumes/scanning/file-patches.ts'
-import { stagingPaths, type Installation } from '../../volumes/scanning/install-journal.ts'
+import { syncPath } from '../../base/durable-file.ts'
+import { ManifestDiff } from './manifest-diff.ts'
+import type { Sharing } from './file-reuse.ts'
+import {
+  stagingPaths,
+  type Installation,
+  type StagedCopy,
+} from '../../volumes/scanning/install-journal.ts'
 import { NO_ENTRIES, type EntryList } from '../../volumes/scanning/entry-list.ts'
 import { encodeManifest, type Manifest } from '../../volumes/scanning/manifest.ts'
 import { layerOfBytes } from './memory-layer.ts'
@@ -31,11 +37,13 @@ import { removeScan } from '../../volumes/scanning/scan-file.ts'
 import { currentSummary, scanAndSummarise, summaryOf } from './volume-summary.ts'
 import { SourceLink } from './source-link.ts'
 import { assertSpace, type MeasuredVolume } from './space-estimates.ts'
-import { buildTree, type Sharing } from './tree-builder.ts'
+import { buildTree, hasOtherNames } from './tree-builder.ts'
 import { treeFingerprint } from '../../volumes/scanning/tree-listing.ts'
 import { VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
 import type { PairVolume, Snapshot } from './methods.ts'
 import { removeTree } from '../../host/files/tree-removal.ts'
+
+const FEW_CHUNKS_BYTES = 4 << 20
 
 export interface IncomingComponents extends ExchangeComponents {
   readonly volumes: VolumeStore
@@ -101,13 +109,14 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
   #new: { readonly manifest: Manifest; readonly layer: ChunkSource } | undefined
   #received: ReceivedChunks | undefined
   #plan: ChunkPlan | undefined
-  #patches: readonly FilePatch[] = []
+  #staged: StagedCopy = { patches: [] }
   /** Whether the existing volume is set aside, unless it equals the snapshot. */
   #keeps = false
   #isForced = false
   #canClone = false
   #identity: Identity | undefined
-  #installed: VolumeScanner | undefined
+  /** Holds the scan of the existing volume, which the installation updates. */
+  #scanner: VolumeScanner | undefined
 
   constructor(components: IncomingComponents, name: string, options: IncomingOptions) {
     const { copies } = components.volumes
@@ -153,10 +162,6 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
     return this.#existing ? await this.#components.volumes.sizeOf(this.#existing.volume, signal) : 0
   }
 
-  get wasCopy(): boolean {
-    return this.#existing?.isCopy === true
-  }
-
   get sizeBytes(): number {
     return this.#new?.manifest.entries.dataBytes ?? 0
   }
@@ -166,12 +171,12 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
   }
 
   get sharing(): Sharing {
-    if (!this.#keeps) return 'hard links'
+    if (!this.#keeps && this.#existing?.isVacant === false) return 'in place'
     return this.#canClone ? 'reflinks' : 'none'
   }
 
-  get planned(): MeasuredVolume['planned'] {
-    return this.#plan && { plan: this.#plan, entries: required(this.#new).manifest.entries }
+  get plan(): ChunkPlan | undefined {
+    return this.#plan
   }
 
   /** Checks that the volume may be replaced. @throws ALREADY_EXISTS, FAILED_PRECONDITION */
@@ -228,7 +233,7 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
     const received = required(this.#received)
     const oldEntries = this.#old?.entries ?? NO_ENTRIES
     this.#plan = undefined
-    this.#plan = await ChunkPlan.create({ entries, oldEntries }, received)
+    this.#plan = await ChunkPlan.create(await ManifestDiff.create(entries, oldEntries), received)
     return this.#plan.packs
   }
 
@@ -247,16 +252,29 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
     const claimSpace = (bytes: number): Promise<void> => this.#claimSpace(bytes)
     const options = { ...context, plan, paths: this.#paths, sharing: this.sharing, claimSpace }
     try {
-      this.#patches = await buildTree(required(this.#new).manifest.entries, options)
+      this.#staged = await buildTree(options)
     } catch (error) {
       // The next attempt must read the existing files again.
       if (isSwarmError(error, 'STORAGE_CORRUPT')) await removeScan(this.#scanFile)
       throw error
     }
     // The patches may make files longer.
-    const patchBytes = this.#patches.reduce((sum, patch) => sum + patch.patchBytes, 0)
-    if (patchBytes > (await bytesAboveReserve(this.#paths.tree))) await this.dropUnneeded()
+    const patchBytes = this.#staged.patches.reduce((sum, patch) => sum + patch.patchBytes, 0)
+    const isShort = patchBytes > (await bytesAboveReserve(this.#paths.patches))
+    // A few chunks are cheap to fetch again, and never reach the disk if they go before the sync.
+    if (isShort || plan.receivedBytes < FEW_CHUNKS_BYTES) await this.dropUnneeded()
     await assertSpace(this.#components.diskSpace, patchBytes, context.signal)
+  }
+
+  /** Syncs what was built, or returns false if that takes a sync of the whole file system. */
+  async maybeSync(): Promise<boolean> {
+    // The files that stay may not be on disk yet, unless they are a copy.
+    if (this.#existing?.isCopy !== true) return false
+    if (this.isUpToDate) return true
+    if (this.sharing !== 'in place' || this.#staged.changes !== undefined) return false
+    const { patches } = this.#paths
+    for (const path of [patches, dirname(patches), dirname(dirname(patches))]) await syncPath(path)
+    return true
   }
 
   /**
@@ -268,7 +286,8 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
     // Nothing is replaced, and the marker will reveal an edit since the first look.
     const known = this.isUpToDate && this.#old === undefined ? this.#existing : undefined
     this.#existing = await this.#examine(signal, known)
-    if (this.#wasUsed() || fingerprint !== this.#existing?.fingerprint) {
+    const isChanged = this.#wasUsed() || fingerprint !== this.#existing?.fingerprint
+    if (isChanged || (await this.#hasGainedLinks())) {
       const message = `volume ${this.name} was used or changed during the copy, so it was kept`
       throw new SwarmError('ABORTED', message)
     }
@@ -284,14 +303,15 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
     const { identities } = this.#components.volumes
     const { labels } = required(this.#new).manifest
     const old = this.#existing?.volume
+    const root = this.sharing === 'in place' ? this.#paths.volume : this.#paths.tree
     const isRecorded = old !== undefined && isDeepStrictEqual(old.labels, labels)
     return {
       name: this.name,
       copy,
-      patches: this.#patches,
+      ...this.#staged,
       record: isRecorded ? undefined : { labels },
       kept: this.#keeps ? await this.#planKept(required(old)) : undefined,
-      identities: (await identities.planSwap(this.name, this.#paths.tree, this.#identity)).next,
+      identities: (await identities.planSwap(this.name, root, this.#identity)).next,
     }
   }
 
@@ -300,12 +320,12 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
     const { manifest, layer } = required(this.#new)
     // The listing is about to need their memory.
     this.#plan = this.#old = undefined
-    const scanner = await this.#openScanner()
+    const scanner = this.#scanner ?? (await this.#openScanner())
     const listing = await scanner.assume(manifest.entries)
-    this.#installed = scanner
     // The file system may have rounded a time, or added an attribute.
     if (listing.entries.equals(manifest.entries))
       scanner.summarise(summaryOf(listing, { ...manifest, manifest: layer.indexDigest }))
+    await scanner.save()
     return listing.entries.fingerprint
   }
 
@@ -320,7 +340,6 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
       await removeTree(copies.path(name, 'incoming'))
     }
     await (this.#identifies ? identities.ensure(name) : identities.read(name))
-    await this.#installed?.save()
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -342,6 +361,12 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
     return this.#components.volumes.copies.path(this.name, 'scan')
   }
 
+  async #hasGainedLinks(): Promise<boolean> {
+    for (const { path } of this.sharing === 'in place' ? this.#staged.patches : [])
+      if (await hasOtherNames(this.#paths.volume, path)) return true
+    return false
+  }
+
   #openScanner(): Promise<VolumeScanner> {
     const paths = { root: this.#paths.volume, scanFile: this.#scanFile }
     return VolumeScanner.open(this.#components.clock, paths)
@@ -352,6 +377,7 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
     const { entries, layer } = await scanAndSummarise(scanner, volume, signal)
     await scanner.save()
     this.#old = { entries, layer }
+    this.#scanner = scanner
     this.heldManifest = layer.indexDigest
   }
 
@@ -425,8 +451,8 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
   }
 
   async removeStaged(): Promise<void> {
-    const { tree, patches, discarded } = this.#paths
-    for (const path of [tree, patches, discarded]) await removeTree(path)
+    const { tree, changes, patches, discarded } = this.#paths
+    for (const path of [tree, changes, patches, discarded]) await removeTree(path)
   }
 }
 

@@ -1,12 +1,22 @@
 /**
- * Builds a new copy next to the existing volume, without changing the existing one. If that volume
- * is going to be discarded, files that changed little or not at all are hard links to its files,
- * and their changes are stored as patches for the installation. If it is going to be kept, they are
- * reflinks where possible, because the task would later write through a hard link.
+ * Stages a new copy next to the existing volume, without changing the existing one.
+ *
+ * - A volume that is updated in place gets patches for the files that changed little, and a tree of
+ *   only the other new files (`tree-changes.ts`).
+ * - Otherwise the tree is complete. It shares reflinks with a kept volume where that is possible,
+ *   and the patches apply to those.
  */
-import { link, mkdir, open, type FileHandle } from 'node:fs/promises'
-import { isDeepStrictEqual } from 'node:util'
-import { SwarmError, errorText, hasErrno } from '../../base/errors.ts'
+import { constants } from 'node:fs'
+import { access, link, mkdir, open, stat, type FileHandle } from 'node:fs/promises'
+import { defined } from '../../base/assert.ts'
+import {
+  SwarmError,
+  errorText,
+  hasErrno,
+  ignoreErrno,
+  preconditionError,
+} from '../../base/errors.ts'
+import { PackedMap } from '../../base/packed-map.ts'
 import { StepSlices } from '../../base/time-slices.ts'
 import { SMALL_FILE_BYTES } from '../../host/files/file-inspection.ts'
 import {
@@ -15,44 +25,46 @@ import {
   openFile,
   toByteString,
   type FileLocation,
+  type OpenLocation,
 } from '../../host/files/rooted-files.ts'
-import { TreeWriter, type TreeEntry } from '../../host/files/tree-writer.ts'
+import { TreeWriter, findEntry, type TreeEntry } from '../../host/files/tree-writer.ts'
 import { makeNode, setModifiedTime, setXattr } from '../../host/system-calls.ts'
 import type { ChunkPlan, ComparedFile } from './chunk-plan.ts'
-import { EntryListBuilder, type EntryList } from '../../volumes/scanning/entry-list.ts'
-import { encodeDifferences, type FilePatch } from '../../volumes/scanning/file-patches.ts'
+import { EntryListBuilder } from '../../volumes/scanning/entry-list.ts'
+import {
+  FEW_PATCHES,
+  encodeDifferences,
+  type FilePatch,
+} from '../../volumes/scanning/file-patches.ts'
 import { isSameEntry, type Entry } from '../../volumes/scanning/entry.ts'
+import type { StagedCopy } from '../../volumes/scanning/install-journal.ts'
+import { splitPath } from '../../volumes/scanning/manifest.ts'
+import { ENTRY_BYTES, canPatch, entriesToBuild, hasSameStamp, type Sharing } from './file-reuse.ts'
+import type { NumberedEntry } from './manifest-diff.ts'
 import type { StepContext } from './messages.ts'
-import { SEGMENT_BYTES, byIndex, chunksOf, segmentLength } from '../../volumes/scanning/segments.ts'
+import { SEGMENT_BYTES } from '../../volumes/scanning/segments.ts'
 import { maybeClone } from '../../volumes/shared-extents.ts'
 import { FileBatches } from './file-batches.ts'
 import { VolumeReader } from './volume-reader.ts'
 
-/** The space that is assumed for a file's inode and name. */
-const ENTRY_BYTES = 4_096
 const ENTRIES_PER_SLICE = 200
-const SET_ID_BITS = 0o6000
-const OWNER_WRITE = 0o200
-
-export type Sharing = 'hard links' | 'reflinks' | 'none'
+/** Stands for a directory that is already in the tree. */
+const STAGED = -1
 
 interface BuildOptions extends StepContext {
   readonly plan: ChunkPlan
-  readonly paths: Readonly<Record<'volume' | 'tree' | 'patches', string>>
-  /** The way in which the new copy may share files with the existing volume. */
+  readonly paths: Readonly<Record<'volume' | 'tree' | 'changes' | 'patches', string>>
   readonly sharing: Sharing
   /** Called before bytes are written. @throws STORAGE_FULL */
   readonly claimSpace: (bytes: number) => Promise<void>
 }
 
-/** Returns the patches that complete the tree. The caller must sync the result. */
-export async function buildTree(
-  entries: EntryList,
-  options: BuildOptions,
-): Promise<readonly FilePatch[]> {
-  const { paths } = options
-  await mkdir(paths.tree, { mode: 0o700 })
-  await using root = await Directory.openRoot(paths.tree)
+/** The caller must sync the result. */
+export async function buildTree(options: BuildOptions): Promise<StagedCopy> {
+  const { paths, sharing } = options
+  const tree = sharing === 'in place' ? paths.changes : paths.tree
+  await mkdir(tree, { mode: 0o700 })
+  await using root = await Directory.openRoot(tree)
   await using writer = new TreeWriter(root, {
     setsOwners: true,
     isSparse: true,
@@ -61,40 +73,18 @@ export async function buildTree(
   })
   await using reader = new VolumeReader(paths.volume)
   await using patchFile = await open(paths.patches, 'w', 0o600)
-  await using batches = new FileBatches(root, paths.volume)
-  const builder = new TreeBuilder({ writer, batches, reader, patchFile }, options)
-  const listed = new EntryListBuilder()
-  for (const entry of entries) {
-    await explainingFailure(entry, builder.add(entry))
-    if (entry.type === 'directory') listed.add(entry)
-  }
-  await batches.flush()
-  // Attributes of directories come last, because new files would inherit a default ACL.
-  const directories = listed.finish()
-  for (const entry of directories) await explainingFailure(entry, builder.setXattrs(entry))
-  await writer.finish()
-  for (const entry of directories) setTime(await writer.locate(entry.path), entry)
-  return builder.patches
+  await using batches = new FileBatches(root)
+  return await new TreeBuilder({ root, writer, batches, reader, patchFile }, options).build()
 }
 
-/** Estimates the space that the tree and its patches need, on the high side. */
-export async function bytesToBuild(
-  entries: EntryList,
-  { plan, sharing }: Pick<BuildOptions, 'plan' | 'sharing'>,
-): Promise<number> {
-  const slices = new StepSlices(ENTRIES_PER_SLICE)
-  let bytes = 0
-  for (const entry of entries) {
-    const file = plan.compare(entry)
-    const { dataBytes, changedBytes } = measure(file)
-    const isShared = sharing !== 'none' && file.old !== undefined && canReuse(file, file.old)
-    bytes += isShared ? 2 * changedBytes : dataBytes + ENTRY_BYTES
-    await slices.maybeYield(1 + entry.segments.length)
-  }
-  return bytes
+/** A patch would also change a file under its other names, perhaps those of a backup. */
+export async function hasOtherNames(volume: string, path: string): Promise<boolean> {
+  await using location = await locateIn(volume, path)
+  return location.stats?.nlink !== 1
 }
 
 interface OpenFiles {
+  readonly root: Directory
   readonly writer: TreeWriter
   readonly batches: FileBatches
   readonly reader: VolumeReader
@@ -102,7 +92,18 @@ interface OpenFiles {
 }
 
 class TreeBuilder {
-  readonly patches: FilePatch[] = []
+  readonly #patches: FilePatch[] = []
+  /** The directories of the tree. */
+  readonly #directories = new EntryListBuilder()
+  /** The number of each directory that stays in place, by path, or `STAGED`. */
+  readonly #staying = new PackedMap<number>()
+  /** Those of them that are in the tree. */
+  readonly #touched: Entry[] = []
+  /** Tells for each changed path that the volume has whether it gets a new file. */
+  readonly #isReplaced = new PackedMap<boolean>()
+  /** The files to which hard links of the new copy refer. */
+  readonly #linked = new PackedMap<true>()
+  readonly #slices = new StepSlices(ENTRIES_PER_SLICE)
   readonly #files: OpenFiles
   readonly #options: BuildOptions
   readonly #buffer = Buffer.allocUnsafeSlow(SEGMENT_BYTES)
@@ -113,27 +114,125 @@ class TreeBuilder {
     this.#options = options
   }
 
-  async add(entry: Entry): Promise<void> {
-    const { plan, signal, progress, sharing, claimSpace } = this.#options
-    const { batches } = this.#files
-    signal.throwIfAborted()
-    await claimSpace(ENTRY_BYTES)
-    const doneBytes = progress.doneBytes + entry.sizeBytes
-    const file = plan.compare(entry)
-    const old = sharing === 'none' ? undefined : file.old
-    if (sharing === 'hard links' && old !== undefined && isSameEntry(entry, old))
-      await batches.link(entry.path)
-    else {
-      // A hard link may refer to a file that is still queued.
-      if (entry.type === 'hardlink') await batches.flush()
-      const isReused =
-        old !== undefined && canReuse(file, old) && (await this.#maybePatch(file, old))
-      if (!isReused) await (isSmallFile(entry) ? this.#queueFile(file) : this.#create(file))
-    }
-    progress.doneBytes = Math.min(doneBytes, progress.totalBytes)
+  async build(): Promise<StagedCopy> {
+    const { plan, sharing } = this.#options
+    const { writer, batches } = this.#files
+    if (sharing === 'in place') await this.#findLinks()
+    for (const numbered of entriesToBuild(plan, sharing))
+      await explainingFailure(numbered[1], this.#add(numbered))
+    const removed = sharing === 'in place' ? await this.#findRemoved() : []
+    await batches.flush()
+    // Attributes of directories come last, because new files would inherit a default ACL.
+    const directories = this.#directories.finish()
+    for (const entry of directories) await explainingFailure(entry, this.#setXattrs(entry))
+    await writer.finish()
+    for (const entry of directories) setTime(await writer.locate(entry.path), entry)
+    const changes = this.#touched.length > 0 ? { removed, directories: this.#touched } : undefined
+    return { patches: this.#patches, changes }
   }
 
-  async setXattrs(entry: Entry): Promise<void> {
+  async #findLinks(): Promise<void> {
+    for (const [, { type, linkPath }] of this.#options.plan.diff.changed()) {
+      if (type === 'hardlink') this.#linked.set(linkPath, true)
+      await this.#slices.maybeYield()
+    }
+  }
+
+  async #add(numbered: NumberedEntry): Promise<void> {
+    const { plan, signal, progress, sharing } = this.#options
+    signal.throwIfAborted()
+    const file = plan.compare(numbered)
+    const doneBytes = progress.doneBytes + file.entry.sizeBytes
+    const mayStay = sharing === 'in place' && file.old !== undefined
+    const stays = mayStay && (await this.#maybeKeep(file, numbered[0]))
+    if (mayStay) this.#isReplaced.set(file.entry.path, !stays)
+    if (mayStay && !stays) await this.#assertChangeable(file.entry.path)
+    if (!stays) await this.#stage(file)
+    progress.doneBytes = Math.min(doneBytes, progress.totalBytes)
+    await this.#slices.maybeYield()
+  }
+
+  /** Returns false if the existing volume's entry has to be replaced. */
+  async #maybeKeep(file: ComparedFile, number: number): Promise<boolean> {
+    const [{ path, type, linkPath }, old] = [file.entry, defined(file.old, 'an old entry')]
+    const isSame = isSameEntry(file.entry, old)
+    if (type === 'directory' && old.type === 'directory') {
+      this.#staying.set(path, number)
+      if (!isSame) await this.#touch(path)
+      return true
+    }
+    if (isSame) return type !== 'hardlink' || this.#isReplaced.get(linkPath) !== true
+    // A few small files are cheaper to patch, and many are faster to create.
+    if (!canPatch(file, this.#patches.length < FEW_PATCHES ? SMALL_FILE_BYTES : 0)) return false
+    if (this.#linked.has(path) || (await hasOtherNames(this.#options.paths.volume, path)))
+      return false
+    await this.#assertChangeable(path)
+    await this.#patch(file)
+    return true
+  }
+
+  /** Puts a directory that stays into the tree, which also proves that its metadata can be set. */
+  async #touch(path: string): Promise<void> {
+    const number = this.#staying.get(path) ?? STAGED
+    if (number === STAGED) return
+    this.#staying.set(path, STAGED)
+    const entry = defined(this.#options.plan.diff.entries.at(number), 'a directory')
+    await this.#assertChangeable(path)
+    await this.#stage({ entry, old: undefined, changed: [] })
+    this.#touched.push(entry)
+  }
+
+  async #findRemoved(): Promise<readonly string[]> {
+    const removed: string[] = []
+    for (const [, entry] of this.#options.plan.diff.outdated()) {
+      const { parent } = splitPath(entry.path)
+      await this.#slices.maybeYield()
+      if (this.#isReplaced.has(entry.path) || !this.#staying.has(parent)) continue
+      await explainingFailure(entry, this.#assertChangeable(entry.path))
+      await explainingFailure(entry, this.#touch(parent))
+      removed.push(entry.path)
+    }
+    return removed
+  }
+
+  /** An installation cannot be undone, so it must not meet an immutable file or a subvolume. */
+  async #assertChangeable(path: string): Promise<void> {
+    const { volume, changes } = this.#options.paths
+    await using location = await locateIn(volume, path)
+    const { directory, name, stats } = location
+    if (stats === undefined || stats.isSymbolicLink()) return
+    // A file that is only read-only can still be replaced.
+    const probe = access(directory.at(name), constants.W_OK)
+    await (stats.isDirectory() ? probe : probe.catch(ignoreErrno('EACCES')))
+    if (!stats.isDirectory() || stats.dev === (await stat(changes)).dev) return
+    throw preconditionError(`${fromByteString(path)} is on another file system on this node`)
+  }
+
+  async #stage(file: ComparedFile): Promise<void> {
+    const { entry } = file
+    const { sharing, claimSpace } = this.#options
+    await this.#touch(splitPath(entry.path).parent)
+    await claimSpace(ENTRY_BYTES)
+    if (entry.type === 'directory') this.#directories.add(entry)
+    if (entry.type === 'hardlink') await this.#link(file)
+    else if (sharing === 'reflinks' && canPatch(file) && (await this.#maybeClone(entry)))
+      await this.#patch(file)
+    else await (isSmallFile(entry) ? this.#queueFile(file) : this.#create(file))
+  }
+
+  async #link(file: ComparedFile): Promise<void> {
+    const { root, writer, batches } = this.#files
+    const { path, linkPath } = file.entry
+    // The file may still be queued.
+    await batches.flush()
+    await using staged = await findEntry(root, linkPath)
+    if (staged?.stats !== undefined) return await this.#create(file)
+    await using source = await locateIn(this.#options.paths.volume, linkPath)
+    const { directory, name } = await writer.locate(path)
+    await link(source.directory.at(source.name), directory.at(name))
+  }
+
+  async #setXattrs(entry: Entry): Promise<void> {
     for (const [key, value] of xattrsOf(entry)) {
       const { directory, name } = await this.#files.writer.locate(entry.path)
       setXattr(directory.at(name), key, value)
@@ -163,20 +262,11 @@ class TreeBuilder {
   }
 
   /** Gives the tree the old file's content. Returns false if the two cannot share it. */
-  async #maybeShare({ entry, changed }: ComparedFile, old: Entry): Promise<boolean> {
-    const { paths, sharing } = this.#options
+  async #maybeClone(entry: Entry): Promise<boolean> {
     const { writer } = this.#files
-    await using root = await Directory.openRoot(paths.volume)
-    await using source = await root.find(entry.path, { followsLast: false })
+    await using source = await locateIn(this.#options.paths.volume, entry.path)
     const location = await writer.locate(entry.path)
     const target = location.directory.at(location.name)
-    if (sharing === 'hard links') {
-      // A patch would also change the file under another name, perhaps a backup.
-      const isPatched = changed.length > 0 || !hasSameStamp(entry, old)
-      if (isPatched && source.stats?.nlink !== 1) return false
-      await link(source.directory.at(source.name), target)
-      return true
-    }
     await using file = await openFile(source)
     await writer.create(toTreeEntry(entry), location)
     const isCloned = file !== undefined && (await maybeClone(`/proc/self/fd/${file.fd}`, target))
@@ -185,12 +275,11 @@ class TreeBuilder {
     return isCloned
   }
 
-  async #maybePatch(file: ComparedFile, old: Entry): Promise<boolean> {
-    const { entry, changed } = file
+  async #patch(file: ComparedFile): Promise<void> {
+    const [{ entry, changed }, old] = [file, defined(file.old, 'an old file')]
     const { plan, sharing, signal, claimSpace } = this.#options
     const { reader, patchFile } = this.#files
     const { path, sizeBytes, modifiedNs } = entry
-    if (!(await this.#maybeShare(file, old))) return false
     if (sizeBytes > old.sizeBytes) await this.#assertSizeAllowed(sizeBytes)
     let patchBytes = 0
     // A volume that is kept was in use, perhaps during a power cut, so all of its data is verified.
@@ -205,8 +294,7 @@ class TreeBuilder {
       patchBytes += differences.length
     }
     if (patchBytes > 0 || !hasSameStamp(entry, old))
-      this.patches.push({ path, sizeBytes, modifiedNs, patchBytes })
-    return true
+      this.#patches.push({ path, sizeBytes, modifiedNs, patchBytes })
   }
 
   /** A patch cannot be undone, so it must not exceed the file system's limit. @throws EFBIG */
@@ -235,43 +323,9 @@ class TreeBuilder {
   }
 }
 
-function measure({
-  entry,
-  changed,
-  old,
-}: ComparedFile): Record<'dataBytes' | 'changedBytes', number> {
-  const before = byIndex(old?.segments ?? [])
-  let [dataBytes, changedBytes] = [0, 0]
-  for (const segment of entry.segments) {
-    dataBytes += segmentLength(segment.index, entry.sizeBytes)
-    if (!changed.includes(segment)) continue
-    const oldChunks = chunksOf(before.get(segment.index) ?? { keys: '' })
-    const oldKeys = new Map(oldChunks.map(({ offset, key }) => [offset, key]))
-    for (const { key, offset, sizeBytes } of chunksOf(segment))
-      if (oldKeys.get(offset) !== key) changedBytes += sizeBytes
-  }
-  return { dataBytes, changedBytes }
-}
-
-/** A patch is written twice, so it pays off only if less than half of the file changed. */
-function canReuse(file: ComparedFile, old: Entry): boolean {
-  const { entry } = file
-  const { mode, uid, gid, xattrs } = entry
-  if (!isDeepStrictEqual([mode, uid, gid, xattrs], [old.mode, old.uid, old.gid, old.xattrs]))
-    return false
-  const { dataBytes, changedBytes } = measure(file)
-  // A patch cannot make holes.
-  const after = byIndex(entry.segments)
-  if (
-    old.segments.some(({ index }) => !after.has(index) && index * SEGMENT_BYTES < entry.sizeBytes)
-  )
-    return false
-  if (changedBytes === 0 && hasSameStamp(entry, old)) return true
-  // Writing to a file would clear its privileges.
-  const isPlain =
-    (mode & (SET_ID_BITS | OWNER_WRITE)) === OWNER_WRITE &&
-    xattrs.every(([key]) => key !== 'security.capability')
-  return isPlain && changedBytes < dataBytes / 2
+async function locateIn(volume: string, path: string): Promise<OpenLocation> {
+  await using root = await Directory.openRoot(volume)
+  return await root.find(path, { followsLast: false })
 }
 
 /** Holes and attributes with non-ASCII names are rare, and are left to the ordinary calls. */
@@ -279,10 +333,6 @@ function isSmallFile({ type, sizeBytes, segments, xattrs }: Entry): boolean {
   const isDense = sizeBytes === 0 || segments.length > 0
   const hasAsciiNames = xattrs.every(([key]) => toByteString(key) === key)
   return type === 'file' && sizeBytes <= SMALL_FILE_BYTES && isDense && hasAsciiNames
-}
-
-function hasSameStamp(entry: Entry, old: Entry): boolean {
-  return entry.sizeBytes === old.sizeBytes && entry.modifiedNs === old.modifiedNs
 }
 
 function xattrsOf({ xattrs }: Entry): Map<string, Uint8Array> {

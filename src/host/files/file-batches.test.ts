@@ -4,7 +4,6 @@ import test from 'ava'
 import { RaceFixture } from '../../base/testing/file-races.ts'
 import { makeNode, setModifiedTime, setXattr } from '../system-calls.ts'
 import { namedCalls, pooledCalls } from './file-calls.ts'
-import { linkFiles } from './file-creation.ts'
 import { SMALL_FILE_BYTES, inspectFiles, listFiles } from './file-inspection.ts'
 import { fileJobs } from './file-jobs.ts'
 import { Directory } from './rooted-files.ts'
@@ -115,14 +114,4 @@ test('a file that a batch cannot complete fails with the error of the system', a
   await using fixture = new RaceFixture()
   const bad = smallFile('bad', 'x', { xattrs: new Map([['unknown.a', Buffer.of(1)]]) })
   await t.throwsAsync(write(fixture.root, [smallFile('good', 'x'), bad]), { code: 'ENOTSUP' })
-})
-
-test('files are linked without following symbolic links', async (t) => {
-  await using fixture = new RaceFixture()
-  fs.symlinkSync('secret', `${fixture.host}/link`)
-  await using source = await Directory.openRoot(fixture.host)
-  await using target = await Directory.openRoot(fixture.root)
-  await t.throwsAsync(linkFiles(source, target, ['link', 'secret', 'missing']), { code: 'ENOENT' })
-  const links = (await list(fixture.root)).map(({ type, nlink }) => `${type} ${nlink}`)
-  t.deepEqual(links, ['symlink 2', 'file 2'])
 })

@@ -1,6 +1,6 @@
 /** Creates many files of one directory with one job of the addon. */
 import type { TarEntry } from '../../formats/tar/tar-header.ts'
-import { encodeNames, fileJobs } from './file-jobs.ts'
+import { fileJobs } from './file-jobs.ts'
 import type { Directory } from './rooted-files.ts'
 
 const SETS_OWNERS = 1
@@ -8,8 +8,6 @@ const SECOND_NS = 1_000_000_000n
 /** The size of `struct new_file`, the terminator of the name and the length of the content. */
 const FILE_OVERHEAD_BYTES = 6 * 8 + 1 + 4
 const XATTR_OVERHEAD_BYTES = 1 + 4
-/** Names that are linked by one job, so that it does not occupy a thread for long. */
-const JOB_LINKS = 1_024
 
 /** A regular file whose content is in memory. The names of its attributes are byte strings. */
 export interface SmallFile {
@@ -54,23 +52,6 @@ export function encodedBytes({ name, file: { entry, content } }: NamedFile): num
   for (const [key, value] of entry.xattrs ?? [])
     sizeBytes += XATTR_OVERHEAD_BYTES + key.length + value.length
   return sizeBytes
-}
-
-/** Hard-links each name in `source` to the same name in `target`. Does not follow links. */
-export async function linkFiles(
-  source: Directory,
-  target: Directory,
-  names: readonly string[],
-): Promise<void> {
-  const jobs = fileJobs(source)
-  for (let done = 0; done < names.length;) {
-    const batch = names.slice(done, done + JOB_LINKS)
-    const reply = await jobs?.linkFiles(source.descriptor, target.descriptor, encodeNames(batch))
-    // Node's call reports the error.
-    for (const name of batch.slice(reply?.readUInt32LE(0) ?? 0))
-      await source.calls.link(source.at(name), target.at(name))
-    done += batch.length
-  }
 }
 
 /** Returns the offset after the file. */

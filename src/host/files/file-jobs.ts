@@ -5,9 +5,7 @@ import type { Directory } from './rooted-files.ts'
 
 type FileJob = (descriptor: number, option: number, input: Uint8Array) => Promise<Buffer>
 
-export type FileJobs = Readonly<
-  Record<'listNames' | 'inspectFiles' | 'createFiles' | 'linkFiles', FileJob>
->
+export type FileJobs = Readonly<Record<'listNames' | 'inspectFiles' | 'createFiles', FileJob>>
 
 /** Returns undefined without the addon, or if the directory does not use `pooledCalls`. */
 export function fileJobs(directory: Directory): FileJobs | undefined {

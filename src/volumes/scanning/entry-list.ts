@@ -150,6 +150,11 @@ export class EntryList implements Iterable<Entry> {
     for (const block of this.#blocks) for (const item of itemsOf(block)) yield toEntry(item)
   }
 
+  /** @yields the text of each entry */
+  *lines(): Generator<string, undefined> {
+    for (const block of this.#blocks) yield* linesIn(block)
+  }
+
   equals(other: EntryList): boolean {
     return (
       this.length === other.length &&
@@ -199,13 +204,14 @@ function textOf({ stored, sizeBytes }: Block): Buffer {
   return zstdDecompressSync(stored, { chunkSize: sizeBytes + constants.Z_MIN_CHUNK })
 }
 
+function linesIn(block: Block): readonly string[] {
+  return textOf(block)
+    .toString('utf8', 0, block.sizeBytes - 1)
+    .split('\n')
+}
+
 function itemsOf(block: Block): readonly Item[] {
-  return (
-    block.entries ??
-    textOf(block)
-      .toString('utf8', 0, block.sizeBytes - 1)
-      .split('\n')
-  )
+  return block.entries ?? linesIn(block)
 }
 
 function toEntry(item: Item): Entry {

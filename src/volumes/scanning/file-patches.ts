@@ -1,11 +1,12 @@
 /**
- * Patches update large files in place, so that a small change does not rewrite a whole file. The
+ * Patches update files in place, so that a small change does not rewrite a whole file. The
  * new bytes are stored in one file, each range after a header with its offset and length. Applying
  * the patches twice has the same effect as applying them once.
  */
 import { constants } from 'node:fs'
 import { open } from 'node:fs/promises'
-import { Directory } from '../../host/files/rooted-files.ts'
+import { syncFileSystems } from '../../host/files/durable-directory.ts'
+import { Directory, openFile } from '../../host/files/rooted-files.ts'
 import { setModifiedTime } from '../../host/system-calls.ts'
 import { writeAt } from '../../image/storage/write-at.ts'
 import type { Entry } from './entry.ts'
@@ -13,6 +14,8 @@ import { readAt } from './segments.ts'
 
 const PAGE_BYTES = 4_096
 const HEADER_BYTES = 12
+/** Up to this many patched files are synced one by one, instead of with their file system. */
+export const FEW_PATCHES = 32
 
 export interface FilePatch extends Pick<Entry, 'path' | 'sizeBytes' | 'modifiedNs'> {
   /** The length of its ranges in the patch file, including their headers. */
@@ -39,7 +42,7 @@ export function encodeDifferences(bytes: Buffer, old: Buffer, position: number):
   return Buffer.concat(pieces)
 }
 
-/** Applies patches to a volume that nothing is using. The caller must sync the result. */
+/** Applies patches durably to a volume that nothing is using. */
 export async function applyPatches(
   volume: string,
   patches: readonly FilePatch[],
@@ -61,5 +64,12 @@ export async function applyPatches(
       position += HEADER_BYTES + range.length
     }
     setModifiedTime(target, BigInt(modifiedNs))
+  }
+  if (patches.length > FEW_PATCHES) return await syncFileSystems([volume])
+  // Syncing afterwards lets the file system commit all of the files together.
+  for (const { path } of patches) {
+    await using location = await root.find(path, { followsLast: false })
+    await using file = await openFile(location)
+    await file?.sync()
   }
 }

@@ -10,7 +10,8 @@ import { damagedFileError } from '../../base/damaged-file.ts'
 import { at } from '../../base/assert.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { ignoreErrno } from '../../base/errors.ts'
-import { readJsonFile } from '../../base/json-file.ts'
+import { readTextFile } from '../../base/json-file.ts'
+import { tryParseJson } from '../../base/json.ts'
 import {
   makeDirectoryDurably,
   removeDurably,
@@ -21,13 +22,22 @@ import type { Volume, VolumeCopy } from '../../store/specs/local-volume.ts'
 import type { CopyState, KeptVolume } from '../copy-state.ts'
 import { saveIdentities, type IdentityEntry } from '../identity-file.ts'
 import { applyPatches, type FilePatch } from './file-patches.ts'
+import { applyChanges, type TreeChanges } from './tree-changes.ts'
 import { treeFingerprint } from './tree-listing.ts'
 import { discardTree } from '../../host/clean-ups.ts'
 
-export interface Installation {
+/** Makes release 0.4.0 refuse a journal that it would carry out only in part. */
+const CHANGES_HEADER = 'changes\n'
+
+export interface StagedCopy {
+  readonly patches: readonly FilePatch[]
+  /** Set if the volume stays in place, and needs more than patches. */
+  readonly changes?: TreeChanges | undefined
+}
+
+export interface Installation extends StagedCopy {
   readonly name: string
   readonly copy: VolumeCopy
-  readonly patches: readonly FilePatch[]
   /** Set if the volume is new or its labels have changed. */
   readonly record?: Pick<Volume, 'labels'> | undefined
   /** Set if the existing volume is kept under another name. */
@@ -43,11 +53,12 @@ type ScanInstalled = (name: string) => Promise<string>
 export function stagingPaths(
   state: CopyState,
   name: string,
-): Readonly<Record<'volume' | 'tree' | 'patches' | 'discarded', string>> {
+): Readonly<Record<'volume' | 'tree' | 'changes' | 'patches' | 'discarded', string>> {
   const incoming = state.path(name, 'incoming')
   return {
     volume: join(state.root, name),
     tree: join(incoming, 'tree'),
+    changes: join(incoming, 'changes'),
     patches: join(incoming, 'patches'),
     discarded: join(incoming, 'discarded'),
   }
@@ -61,8 +72,9 @@ export async function install(
 ): Promise<void> {
   await makeDirectoryDurably(state.journals, 0o700)
   const path = join(state.journals, `${at(installations, 0).name}.json`)
+  const header = installations.some(({ changes }) => changes !== undefined) ? CHANGES_HEADER : ''
   try {
-    await writeFileDurably(path, Buffer.from(JSON.stringify(installations)))
+    await writeFileDurably(path, Buffer.from(header + JSON.stringify(installations)))
   } catch (error) {
     // The caller deletes the staged files, so the journal must not be replayed.
     await rm(path, { force: true })
@@ -74,8 +86,9 @@ export async function install(
 export async function replayJournal(state: CopyState, path: string): Promise<void> {
   // Anything else is the temporary file of a journal that was never committed.
   if (!path.endsWith('.json')) return await rm(path)
+  const text = ((await readTextFile(path)) ?? '').replace(CHANGES_HEADER, '')
   // The cast is safe because only this module writes the file.
-  const installations = (await readJsonFile(path)) as readonly Installation[] | undefined
+  const installations = tryParseJson(text) as readonly Installation[] | undefined
   if (installations !== undefined) return await finishAll(state, path, installations)
   const names = [...new Set([basename(path, '.json'), ...(await state.incomingVolumes())])]
   const error = damagedFileError(path, remedy('it', names))
@@ -103,10 +116,21 @@ async function finishAll(
       if (existsSync(journal)) throw damagedFileError(path, remedy(journal, names))
       return
     }
-    for (const installation of installations) await finish(state, installation, scan)
+    for (const installation of installations)
+      if (!(await isCleanedUp(state, installation))) await finish(state, installation, scan)
+    // This comes first, so that the file system commits both removals together.
+    for (const name of names) await discardTree(state, state.path(name, 'incoming'))
     await removeDurably(journal)
   })
-  for (const name of names) await discardTree(state, state.path(name, 'incoming'))
+}
+
+/** The staged files are only removed when every volume has its new marker and identity. */
+async function isCleanedUp(state: CopyState, installation: Installation): Promise<boolean> {
+  const { name, copy, changes } = installation
+  const paths = stagingPaths(state, name)
+  if (existsSync(paths.patches) && (changes === undefined || existsSync(paths.changes)))
+    return false
+  return (await state.marker(name))?.copiedAt === copy.copiedAt
 }
 
 /** The missing part of a patch file would be written to the volume as zeros. */
@@ -121,7 +145,7 @@ async function finish(
   installation: Installation,
   scan: ScanInstalled | undefined,
 ): Promise<void> {
-  const { name, copy, patches, record, kept, identities = [] } = installation
+  const { name, copy, patches, changes, record, kept, identities = [] } = installation
   const paths = stagingPaths(state, name)
   if (kept !== undefined) await state.saveKept(kept)
   if (existsSync(paths.tree)) {
@@ -131,13 +155,11 @@ async function finish(
   }
   if (kept !== undefined) await state.saveRecord(kept.name, kept.labels)
   if (record !== undefined) await state.saveRecord(name, record.labels)
-  if (patches.length > 0) {
-    await applyPatches(paths.volume, patches, paths.patches)
-    await syncFileSystems([paths.volume])
-  }
+  if (changes !== undefined) await applyChanges(state, paths, changes)
+  if (patches.length > 0) await applyPatches(paths.volume, patches, paths.patches)
+  if (changes !== undefined) await syncFileSystems([paths.volume])
   // Otherwise the next container would copy its image's files over the volume.
   await removeDurably(join(state.root, '.unfinished', name))
-  // This comes before the scan, because it changes the ctime of each file that was reused.
   await discardTree(state, paths.discarded)
   const fingerprint = await (scan?.(name) ?? treeFingerprint(paths.volume))
   await state.mark(name, { ...copy, fingerprint })
