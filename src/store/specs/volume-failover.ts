@@ -11,7 +11,8 @@ export const COPY_AGE_LABEL = 'skein.volumes.max-copy-age'
 
 /** The interval at which a primary copies its volumes to its standby. */
 export const COPY_INTERVAL_LABEL = 'skein.standby.copy-interval'
-const COPY_INTERVAL_DEFAULT_MS = 60_000
+/** With this interval, the standby of a quiet PostgreSQL writes just under 2 GB a day. */
+const COPY_INTERVAL_DEFAULT_MS = 25_000
 
 /** Copies that pause a task for more than this share of the time cause a warning. */
 export const PAUSED_SHARE_MAX = 0.02
