@@ -9,8 +9,12 @@ import { testRequiring } from '../../src/base/testing/needs.ts'
 import { stageVolumes, watchSpace, type StagedCopy } from '../../src/features/backups/staging.ts'
 import { CopyNodes } from '../../src/features/volume-copies/testing/copy-nodes.ts'
 import { diskUsage } from '../../src/host/disk-space.ts'
+import { skein, skeinOk } from '../../scripts/daemon-process.ts'
+import { DirectoryRepository, backupLabels, untilSnapshot } from '../harness/backups.ts'
 import { PowerDisk } from '../harness/power-disk.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
+const SUBNET = 237
 const MIB = 1 << 20
 const TABLE_BYTES = 40 * MIB
 
@@ -127,11 +131,9 @@ for (const fileSystem of ['xfs', 'btrfs'] as const) {
     t.true(database.equalsPaused(join(staged.directory, 'db')))
     t.true(database.paused.readBytes < MIB)
     t.true(diskUsage(disk.path).usedBytes - usedBytes < 10 * MIB)
-    const full = Promise.withResolvers<unknown>()
-    using watch = new DisposableStack()
-    watch.use(watchSpace(clock, staged, full.resolve))
+    const watching = watchSpace(clock, staged, new AbortController().signal)
     disk.fill()
-    t.like(await full.promise, { code: 'STORAGE_FULL' })
+    await t.throwsAsync(watching, { code: 'STORAGE_FULL' })
   })
 }
 
@@ -173,5 +175,33 @@ testRequiring('root', 'mounts', 'btrfs').serial(
     const { directory, freeBytesMin } = await database.stage()
     t.true(database.equalsPaused(join(directory, 'db')))
     t.is(freeBytesMin, undefined)
+  },
+)
+
+testRequiring('root', 'mounts', 'busybox', 'restic', 'xfs').serial(
+  'a daemon on XFS backs up a volume that fills most of its disk, and doctor says so',
+  async (t) => {
+    using disk = new PowerDisk(400, undefined, 'xfs')
+    const dataDirectory = join(disk.path, 'n1')
+    await using swarm = new TestSwarm(1, SUBNET, [{ dataDirectory }])
+    await swarm.start()
+    await swarm.form(1)
+    await swarm.loadImage()
+    const [node, repository] = [swarm.node(0), new DirectoryRepository(swarm.directory)]
+    await repository.restic('init')
+    await skeinOk(node, 'secret', 'create', 'repository', repository.file)
+    await skeinOk(node, 'volume', 'create', 'db')
+    const table = randomBytes(170 * MIB)
+    fs.writeFileSync(join(dataDirectory, 'volumes/db/table'), table)
+    await skeinOk(
+      node,
+      ...['service', 'create', '--name=db', '--mount=src=db,dst=/data', ...backupLabels('@yearly')],
+      ...[IMAGE, 'sleep', '1000'],
+    )
+    const target = join(swarm.directory, 'restored')
+    await repository.restic('restore', await untilSnapshot(node, 'db'), '--target', target)
+    t.true(fs.readFileSync(join(target, 'db/table')).equals(table))
+    const { stdout } = await skein(node, 'doctor', '--data-dir', dataDirectory)
+    t.regex(stdout, /reflinks.*only to clone its files/)
   },
 )

@@ -104,7 +104,11 @@ export class BackupRunner {
     await mkdir(paths.staging, { recursive: true, mode: 0o700 })
     const isState = backup.serviceId === SWARM_STATE
     const staged = isState ? await this.#stageState(settings) : await this.#stage(backup, signal)
-    cleanUp.use(watchSpace(clock, staged, (error) => lowSpace.abort(error)))
+    const uploaded = new AbortController()
+    cleanUp.defer(() => uploaded.abort())
+    watchSpace(clock, staged, uploaded.signal).catch((error: unknown) => {
+      if (!uploaded.signal.aborted) lowSpace.abort(error)
+    })
     const { directory, pausedMs } = staged
     const standing = standingOf(pairs(), backup)
     const volumes = staged.volumes.map((volume) => withLostBranches(volume, earlier, standing))

@@ -1,9 +1,8 @@
 /** Makes a local copy of a task's volumes as they were at one moment. */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Clock, Timer } from '../../base/clock.ts'
+import { delay, type Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { Lazy } from '../../base/lazy.ts'
 import { sizeText } from '../../formats/size-text.ts'
 import { bytesAboveReserve } from '../../host/disk-space.ts'
 import type { DiskSpace } from '../../host/reclaimer.ts'
@@ -54,15 +53,26 @@ export async function stageVolumes(
   components: StagingComponents,
   request: StagingRequest,
 ): Promise<StagedCopy> {
-  const { clock, volumes } = components
+  const { clock, volumes, diskSpace } = components
   const { names, directory, signal } = request
   const live = await volumes.exclusively(names, () => Promise.all(names.map(request.findLive)))
   const sizes = await Promise.all(live.map(({ volume }) => volumes.spaceUsedBy(volume)))
   const neededBytes = sizes.reduce((sum, size) => sum + size, 0)
   const usesClones = await mayClone(directory)
-  const space = new StagingSpace(components, request, neededBytes)
-  await space.prepare(usesClones)
-  const claimSpace = (bytes: number): Promise<void> => space.claim(bytes)
+  const headroomBytes = neededBytes * CLONE_HEADROOM
+  await freeSpace(diskSpace, request, usesClones ? headroomBytes : neededBytes)
+  /** Once this much has been written instead of cloned, the space for a whole copy is needed. */
+  let allowanceBytes = usesClones ? headroomBytes / 2 : Infinity
+  const reserve = new DiskReserve(directory)
+  const claimSpace = async (bytes: number): Promise<void> => {
+    if ((allowanceBytes -= bytes) < 0) {
+      allowanceBytes = Infinity
+      await freeSpace(diskSpace, request, neededBytes - headroomBytes / 2)
+    }
+    await reserve.consume(bytes).catch((error: unknown) => {
+      throw isSwarmError(error, 'STORAGE_FULL') ? noSpaceError(neededBytes) : error
+    })
+  }
   const copies = await Promise.all(
     live.map(async ({ volume: { name, mountpoint: source }, id, branches }) => {
       const options = { source, pool: join(directory, 'pools', name), usesClones, claimSpace }
@@ -77,7 +87,8 @@ export async function stageVolumes(
   for (let pass = 0; pass < PASSES_MAX; pass++) {
     if ((await passAll(false)) < SMALL_CHANGE_BYTES) break
   }
-  space.mayWait = false
+  // The last pass pauses the containers, so it must not wait for room.
+  allowanceBytes = Infinity
   const pausedMs = await volumes.exclusively(names, async () => {
     for (const { name, id } of copies) {
       if ((await request.findLive(name)).id === id) continue
@@ -94,76 +105,35 @@ export async function stageVolumes(
     return { name, id, branches, sizeBytes: staged.entries.dataBytes }
   })
   const hasClones = copies.some(({ staged }) => staged.hasClones)
-  const freeBytesMin = hasClones ? (neededBytes * CLONE_HEADROOM) / 4 : undefined
+  const freeBytesMin = hasClones ? headroomBytes / 4 : undefined
   return { directory: trees, volumes: saved, pausedMs, freeBytesMin }
 }
 
 /**
- * Clones take up space as the task overwrites its files, and must not fill its disk. Calls `onFull`
- * if that is about to happen.
+ * Clones take up space as the task overwrites its files, and must not fill its disk.
+ * @throws STORAGE_FULL if that is about to happen; the signal's reason
  */
-export function watchSpace(
+export async function watchSpace(
   clock: Clock,
   { directory, freeBytesMin }: StagedCopy,
-  onFull: (error: unknown) => void,
-): Disposable {
-  let timer: Timer | undefined
-  let isWatching = freeBytesMin !== undefined
-  const check = async (): Promise<void> => {
-    if ((await bytesAboveReserve(directory)) < (freeBytesMin ?? 0))
-      throw new SwarmError('STORAGE_FULL', 'the disk has become nearly full during the backup')
-    if (isWatching) timer = clock.after(SPACE_CHECK_MS, start)
-  }
-  const start = (): void => void check().catch((error: unknown) => isWatching && onFull(error))
-  if (isWatching) start()
-  return {
-    [Symbol.dispose]() {
-      isWatching = false
-      timer?.cancel()
-    },
-  }
+  signal: AbortSignal,
+): Promise<void> {
+  if (freeBytesMin === undefined) return
+  while ((await bytesAboveReserve(directory)) >= freeBytesMin)
+    await delay(clock, SPACE_CHECK_MS, signal)
+  throw new SwarmError('STORAGE_FULL', 'the disk has become nearly full during the backup')
 }
 
-/** Makes room for the copy. With clones, that is put off until much has to be written after all. */
-class StagingSpace {
-  /** False from the last pass on, which pauses the containers. */
-  mayWait = true
-  readonly #components: StagingComponents
-  readonly #request: StagingRequest
-  readonly #sizeBytes: number
-  readonly #reserve: DiskReserve
-  readonly #roomForAll = new Lazy(() => this.#makeRoom(this.#sizeBytes - this.#writtenBytes))
-  #writtenBytes = 0
-
-  constructor(components: StagingComponents, request: StagingRequest, sizeBytes: number) {
-    this.#components = components
-    this.#request = request
-    this.#sizeBytes = sizeBytes
-    this.#reserve = new DiskReserve(request.directory)
-  }
-
-  /** @throws STORAGE_FULL */
-  prepare(usesClones: boolean): Promise<void> {
-    return usesClones ? this.#makeRoom(this.#sizeBytes * CLONE_HEADROOM) : this.#roomForAll.get()
-  }
-
-  /** @throws STORAGE_FULL */
-  async claim(bytes: number): Promise<void> {
-    this.#writtenBytes += bytes
-    if (this.mayWait && this.#writtenBytes > (this.#sizeBytes * CLONE_HEADROOM) / 2)
-      await this.#roomForAll.get()
-    await this.#reserve.consume(bytes).catch((error: unknown) => {
-      throw isSwarmError(error, 'STORAGE_FULL') ? noSpaceError(this.#sizeBytes) : error
-    })
-  }
-
-  async #makeRoom(bytes: number): Promise<void> {
-    const { diskSpace } = this.#components
-    const { signal } = this.#request
-    if (bytes <= (await diskSpace.reclaim(bytes * GROWTH_FACTOR, { signal }))) return
-    await this.#request.removeKept?.(bytes)
-    if (bytes > (await diskSpace.reclaim(0, { signal }))) throw noSpaceError(bytes)
-  }
+/** @throws STORAGE_FULL */
+async function freeSpace(
+  diskSpace: DiskSpace,
+  request: StagingRequest,
+  bytes: number,
+): Promise<void> {
+  const { signal } = request
+  if (bytes <= (await diskSpace.reclaim(bytes * GROWTH_FACTOR, { signal }))) return
+  await request.removeKept?.(bytes)
+  if (bytes > (await diskSpace.reclaim(0, { signal }))) throw noSpaceError(bytes)
 }
 
 function noSpaceError(bytes: number): SwarmError {

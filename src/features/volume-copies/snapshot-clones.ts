@@ -9,7 +9,7 @@ import { openUnlinkedFile } from '../../host/files/unlinked-file.ts'
 import type { ClonedFile } from '../../volumes/scanning/volume-scanner.ts'
 import { CLONE_HEADROOM, descriptorPath, maybeClone } from '../../volumes/shared-extents.ts'
 
-/** Reading a smaller file takes no longer than cloning it. */
+/** Reading a smaller file is about as fast as cloning it. */
 const FILE_BYTES_MIN = 512 << 10
 /** Each clone holds a descriptor. Further files are read during the pause. */
 const CLONES_MAX = 512
