@@ -60,7 +60,7 @@ export interface ScanOptions extends Pick<ListOptions, 'onEntry'> {
   ) => Promise<void>
   /**
    * Is offered each large file that may have changed. If it returns true, the file is not read, and
-   * its segments are outdated until it is passed to `readClones`.
+   * its entry has no segments until it is passed to `readClones`.
    */
   readonly maybeClone?: ((original: ClonedFile) => Promise<boolean>) | undefined
 }
@@ -74,9 +74,11 @@ interface Pass extends ScanOptions {
   readonly before: StoredScan
   readonly settling: Settling
   readonly buffer: Buffer
+  /** The scans of cloned files. They keep their old segments, for the comparison. */
+  readonly cloned: Set<FileScan>
 }
 
-interface UpdateOptions extends ListOptions {
+interface UpdateOptions extends ListOptions, Partial<Pick<Pass, 'cloned'>> {
   readonly checksum: TreeChecksum
   /** The files that `select` has found to be unchanged, until they are listed. */
   readonly unchanged?: Map<FileInfo, FileScan>
@@ -182,6 +184,7 @@ export class VolumeScanner {
       {
         checksum,
         unchanged,
+        cloned: pass.cloned,
         signal: options.signal,
         onEntry: options.onEntry,
         select: (files) => settling.beforeRead(files.filter((file) => needsReading(file))),
@@ -268,12 +271,13 @@ export class VolumeScanner {
   async #beginPass(options: ScanOptions): Promise<Pass> {
     const before = (this.#stored ??= await loadScan(this.#paths.scanFile))
     const settling = await Settling.begin(this.#clock, this.#paths.root, options)
-    return { ...options, before, settling, buffer: Buffer.allocUnsafeSlow(SEGMENT_BYTES) }
+    const buffer = Buffer.allocUnsafeSlow(SEGMENT_BYTES)
+    return { ...options, before, settling, buffer, cloned: new Set() }
   }
 
   async #update(
     scanFile: ScanFile,
-    { checksum, unchanged, ...options }: UpdateOptions,
+    { checksum, unchanged, cloned, ...options }: UpdateOptions,
   ): Promise<Listing> {
     const before = this.#stored ?? emptyScan()
     const files = new ScannedFiles()
@@ -297,7 +301,7 @@ export class VolumeScanner {
           this.#isScanSaved = false
         }
         files.set(inode, scan)
-        return scan.segments
+        return cloned?.has(scan) === true ? [] : scan.segments
       }
       const scan = scanFile(file, old, batch)
       return scan instanceof Promise ? scan.then(record) : record(scan)
@@ -343,8 +347,10 @@ async function readLargeFile(
     return undefined
   const open = { path: batch.prefix + file.name, file, handle }
   const isCloned = file.sizeBytes > SMALL_FILE_BYTES && (await pass.maybeClone?.(open))
-  if (isCloned === true) return pass.settling.toScan(file, old?.segments ?? [])
-  return pass.settling.toScan(file, await readSegments(open, old, pass))
+  if (isCloned !== true) return pass.settling.toScan(file, await readSegments(open, old, pass))
+  const scan = pass.settling.toScan(file, old?.segments ?? [])
+  pass.cloned.add(scan)
+  return scan
 }
 
 async function readSegments(
