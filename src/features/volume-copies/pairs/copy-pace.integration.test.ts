@@ -71,3 +71,16 @@ test('a copy that fails after a long pause waits too, but a takeover does not', 
   await pair.a.yieldToStandby('request')
   t.like(pair.a.copy, { granted: 'request', error: undefined })
 })
+
+test('a copy that fails is repeated before the last one exceeds the maximum age', async (t) => {
+  const { pair, copy } = await setUp(t, { [COPY_AGE_LABEL]: '20m' })
+  await copy(MINUTE_MS, MINUTE_MS)
+  pair.skippedMs += 10 * MINUTE_MS
+  pair.beforeMessage = (type) => {
+    if (type === 'build') throw new SwarmError('STORAGE_FULL', 'the disk is full')
+  }
+  await copy(MINUTE_MS)
+  t.regex(String(pair.a.copy.error), /the disk is full/)
+  pair.skippedMs += pair.a.nextPassMs + MINUTE_MS
+  t.is(pair.b.copy.state, 'current')
+})

@@ -159,7 +159,7 @@ export class PrimarySide {
       // A copy that keeps failing after its pause must not pause the task more than one that works.
       const isRoutine = this.#request === undefined && finalCopy === undefined
       const isStretched = this.#stretchedMs() !== undefined && this.#pausingPassMs === startMs
-      return isRoutine && isStretched ? Math.max(retryMs, this.#untilNextMs(startMs)) : retryMs
+      return isRoutine && isStretched ? Math.max(retryMs, this.#untilRetryMs(startMs)) : retryMs
     } finally {
       this.#progress = undefined
     }
@@ -174,6 +174,14 @@ export class PrimarySide {
 
   #untilNextMs(startMs: number): number {
     return startMs + this.#pace.intervalMs(this.#limits()) - this.#components.clock.monotonicMs()
+  }
+
+  /** The last good copy keeps ageing, and a standby cannot take over once it is too old. */
+  #untilRetryMs(startMs: number): number {
+    const { policy, takenMonotonicMs } = this.#data
+    const ageMs = this.#components.clock.monotonicMs() - takenMonotonicMs
+    const limitMs = ageMs < policy.maxCopyAgeMs ? (policy.maxCopyAgeMs - ageMs) / 2 : Infinity
+    return Math.min(this.#untilNextMs(startMs), limitMs)
   }
 
   #stretchedMs(): number | undefined {
