@@ -125,6 +125,7 @@ export class PairVolumes implements AsyncDisposable {
   async #askStandby(): Promise<readonly PairVolume[] | undefined> {
     const { store, mesh, clock, log } = this.#components
     const { pair, turn, partner, partnerNodeId } = this.data.local
+    if (partner === undefined) this.#unansweredSinceMs = undefined
     if (partner === undefined || !features(store).laggingReports) return []
     const request = { pairId: pair.id, turn, body: { type: 'ask' } } as const
     try {

@@ -21,6 +21,8 @@ const RETRY_MIN_MS = 500
 const RETRY_MAX_MS = 60_000
 /** A copy that runs out of space may have written a lot, which wears flash storage. */
 const FULL_RETRY_MAX_MS = 300_000
+/** A standby without a current copy does more harm than a pause. */
+const STRETCHED_RETRY_MAX_MS = 8 * 60_000
 /** Allows the standby to list large volumes. */
 const REQUEST_TIMEOUT_MS = 60_000
 /** The two nodes learn of a change at different times, so a few failures are normal. */
@@ -156,7 +158,7 @@ export class PrimarySide {
       if (isTransient(error) && this.#failures <= QUIET_FAILURES) return retryMs
       if (finalCopy !== undefined) finalCopy.isPending = false
       await this.#report(error, signal)
-      // A copy that keeps failing after its pause must not pause the task more than one that works.
+      // A copy that keeps failing after its pause must not keep pausing the task.
       const isRoutine = this.#request === undefined && finalCopy === undefined
       const isStretched = this.#stretchedMs() !== undefined && this.#pausingPassMs === startMs
       return isRoutine && isStretched ? Math.max(retryMs, this.#untilRetryMs(startMs)) : retryMs
@@ -181,7 +183,7 @@ export class PrimarySide {
     const { policy, takenMonotonicMs } = this.#data
     const ageMs = this.#components.clock.monotonicMs() - takenMonotonicMs
     const limitMs = ageMs < policy.maxCopyAgeMs ? (policy.maxCopyAgeMs - ageMs) / 2 : Infinity
-    return Math.min(this.#untilNextMs(startMs), limitMs)
+    return Math.min(this.#untilNextMs(startMs), limitMs, STRETCHED_RETRY_MAX_MS)
   }
 
   #stretchedMs(): number | undefined {
