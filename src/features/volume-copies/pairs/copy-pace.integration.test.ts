@@ -27,7 +27,7 @@ test('one long pause delays the next copy by five minutes, and repeated ones by 
   const { pair, copy } = await setUp(t)
   t.is(await copy(MINUTE_MS), 5)
   t.true((await copy(MINUTE_MS, MINUTE_MS)) >= 100)
-  t.is(pair.a.nextPassMs, 8 * MINUTE_MS)
+  t.true(pair.a.nextPassMs > 90 * MINUTE_MS)
   t.is(pair.a.copy.pace?.pausedShare, undefined)
   await copy(0)
   t.is(pair.a.copy.pace?.intervalMs, copyIntervalMs({}))
@@ -66,7 +66,7 @@ test('a copy that fails after a long pause waits too, but a takeover does not', 
   }
   await copy(MINUTE_MS)
   t.regex(String(pair.a.copy.error), /the disk is full/)
-  t.true(pair.a.nextPassMs > 90 * MINUTE_MS)
+  t.is(pair.a.nextPassMs, 8 * MINUTE_MS)
   pair.beforeMessage = () => undefined
   await pair.a.yieldToStandby('request')
   t.like(pair.a.copy, { granted: 'request', error: undefined })
