@@ -39,7 +39,7 @@ test('injected bugs are detected', async (t) => {
   t.is(await findViolation('snapshot-acknowledged-early'), 'ack-before-sync')
 })
 
-test('a failing run is shrunk to the actions that cause the failure', async (t) => {
+test.serial('a failing run is shrunk to the actions that cause the failure', async (t) => {
   const script = buildScript(7)
   const [first, second] = [script.actions[10], script.actions.at(-10)]
   const smallest = await shrink(script, async ({ actions }) => {
@@ -50,7 +50,7 @@ test('a failing run is shrunk to the actions that cause the failure', async (t) 
   t.false(smallest.plan.network.reorders)
 })
 
-test('a trace file reproduces a run exactly', async (t) => {
+test.serial('a trace file reproduces a run exactly', async (t) => {
   const script = buildScript(11)
   const parsed = readTrace(writeTrace(script, 'a test'))
   t.is(parsed.reason, 'a test')
