@@ -77,7 +77,9 @@ const VALUE_BYTES = 256
 /** With at least this many requests in flight, the load uses four connections instead of one. */
 const MULTI_CONNECTION_THRESHOLD = 64
 const MULTI_CONNECTION_COUNT = 4
-const PROBE_MS = 15
+const PROBE_MS = 5
+/** How long the leader takes writes before it is killed. */
+const LOAD_BEFORE_KILL_MS = 100
 const TRANSFER_IN_FLIGHT = 16
 /**
  * How long measurement continues after a transfer. Any later gap is caused by the machine, not by
@@ -96,10 +98,10 @@ function connectTo({ protocol, ports }: Target, server: number): Client {
 
 /** Polls until all servers agree on a leader, and returns its index. */
 async function findLeader(target: Target): Promise<number> {
-  for (let tries = 0; tries < 600; tries += 1) {
+  for (let tries = 0; tries < 1500; tries += 1) {
     const leader = target.protocol === 'etcd' ? await etcdLeader(target) : await kvLeader(target)
     if (leader !== undefined) return leader
-    await sleep(50)
+    await sleep(20)
   }
   throw new Error(`${target.protocol}: no leader within 30 s`)
 }
@@ -226,11 +228,20 @@ async function fill(command: Extract<Command, { type: 'fill' }>): Promise<number
   return failures
 }
 
-/** Kills the leader, then sends a put to each survivor every 15 ms until one succeeds. */
+/**
+ * Kills the leader while it takes writes, so that the survivors' logs may differ. Then sends a put
+ * to each survivor every `PROBE_MS` until one succeeds.
+ */
 async function failover(command: Extract<Command, { type: 'failover' }>): Promise<number> {
   const survivors = command.target.ports.map((_, n) => n).filter((n) => n !== command.leader)
   const clients = survivors.map((server) => connectTo(command.target, server))
-  await sleep(300)
+  const writer = connectTo(command.target, command.leader)
+  const write = (): void =>
+    writer.put(randomKey(), value, ({ ok }) => {
+      if (ok) write()
+    })
+  write()
+  await sleep(LOAD_BEFORE_KILL_MS)
   const { promise, resolve } = Promise.withResolvers<number>()
   const startMs = performance.now()
   process.kill(command.pid, 'SIGKILL')
@@ -243,7 +254,7 @@ async function failover(command: Extract<Command, { type: 'failover' }>): Promis
   }, PROBE_MS)
   const elapsedMs = await promise
   clearInterval(probe)
-  for (const client of clients) client.close()
+  for (const client of [writer, ...clients]) client.close()
   return elapsedMs
 }
 

@@ -50,6 +50,8 @@ const inFlights = (options['in-flight'] ?? (quick ? '16,256' : '1,16,64,256'))
   .split(',')
   .map(Number)
 const failovers = Number(options.failovers ?? (quick ? 1 : 5))
+/** etcd needs over a second for each failover, and only its median is compared. */
+const ETCD_FAILOVERS_MAX = 11
 const transfers = Number(options.transfers ?? (quick ? 1 : 3))
 const names = SIDES.filter((name) => options.sides.split(',').includes(name))
 
@@ -65,6 +67,7 @@ async function measureLoops(generator: Generator, sides: readonly Side[]): Promi
     ...(options.reads === '0' ? [] : [{ kind: 'get' as Kind, inFlight: Number(options.reads) }]),
   ]
   const windows: Windows = new Map()
+  if (rounds === 0) return windows
   await warmUp(generator, sides)
   for (const { kind, inFlight } of plans) {
     const results = new Map<SideName, LoopResult[]>(sides.map(({ name }) => [name, []]))
@@ -177,6 +180,15 @@ function formatRatiosToEtcd(
   )
 }
 
+/** Compares each side's 99th percentile with the median of the first side, which is etcd. */
+function failoverTailRow([etcd = [], ...others]: readonly (readonly number[])[]): string[] {
+  const cells = others.map((times) => {
+    const p99Ms = times.toSorted((a, b) => a - b)[Math.ceil(0.99 * times.length) - 1] ?? 0
+    return `${p99Ms.toFixed(0)} (${(p99Ms / summarise(etcd).median).toFixed(2)}×)`
+  })
+  return ["p99 of failovers (ms, and × etcd's median)", '', ...cells]
+}
+
 function loopTable(windows: Windows): string {
   const heading = [
     'Load',
@@ -252,8 +264,12 @@ try {
     ),
   ])
   const failoverTimes: number[][] = []
-  for (const side of started) failoverTimes.push(await measureFailover(generator, side, failovers))
+  for (const side of started) {
+    const times = side.name === 'etcd' ? Math.min(failovers, ETCD_FAILOVERS_MAX) : failovers
+    failoverTimes.push(await measureFailover(generator, side, times))
+  }
   summaryRows.push(['Failover (ms)', ...failoverTimes.map((results) => formatSummary(results, 0))])
+  if (names[0] === 'etcd' && failovers > 0) summaryRows.push(failoverTailRow(failoverTimes))
   const entries = Number(options.entries)
   if (entries > 0) {
     for (const side of started) await fill(generator, side, entries)
