@@ -75,6 +75,11 @@ export interface CoreOptions {
    */
   readonly informVoters?: boolean
   /**
+   * An extension to etcd: of two members that request pre-votes at the same time, one withdraws.
+   * Otherwise both would win the pre-vote and then split the vote.
+   */
+  readonly breakTies?: boolean
+  /**
    * Lets a candidate become leader on the votes of others before its own vote is on disk, as etcd
    * does. This is unsafe with asynchronous storage writes: after a crash, the member could be
    * elected again in the same term with a different log. Meant for test scripts that expect etcd's
@@ -109,6 +114,7 @@ const DEFAULTS = {
   disableConfChangeValidation: false,
   stepDownOnRemoval: false,
   informVoters: false,
+  breakTies: false,
   leadsBeforeOwnVote: false,
   entrySize: (entry: Pick<Entry, 'data'>): number => entry.data.length,
   onEvent: (): void => undefined,

@@ -32,5 +32,6 @@ export function coreOptions(
     disableProposalForwarding: true,
     stepDownOnRemoval: true,
     informVoters: true,
+    breakTies: true,
   }
 }

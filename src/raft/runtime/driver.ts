@@ -117,16 +117,19 @@ export class Driver<R> implements TransportHandler {
     const identity = { id: this.#members.self, applied: recovered.applied.index }
     const { random } = components
     const events = new EventReporter(components, (peer) => this.#members.nameOf(peer))
-    const onEvent = (event: CoreEvent): void => events.report(event)
+    this.#failover = new Failover(components, {
+      lateMs: () => this.links.lateMs,
+      isLeaderless: () => this.core.lead === NO_PEER,
+      campaign: () => this.act(() => this.core.campaign()),
+    })
+    const onEvent = (event: CoreEvent): void => {
+      events.report(event)
+      this.#failover.onEvent(event)
+    }
     const settings = { ...coreOptions(options), ...identity, random, onEvent }
     this.core = RaftCore.restore(settings, this.#cache)
     const timed = { members: this.#members, core: this.core, onChange: () => this.schedule() }
     this.links = new LinkTimings({ ...components, ...timed })
-    this.#failover = new Failover(components, {
-      lateMs: () => this.links.lateMs,
-      isLeaderless: () => this.#soft.lead === NO_PEER,
-      campaign: () => this.act(() => this.core.campaign()),
-    })
     this.#lease = new LeaderLease({ clock: components.clock, core: this.core })
     const { contacts } = this.emitter
     this.sync = new SyncTracker({ ...components, ...timed, contacts, applier: this.#applier })
@@ -350,7 +353,7 @@ export class Driver<R> implements TransportHandler {
     const number = memberNumber(peer)
     this.emitter.contacts.onUnreachable(peer)
     this.act(() => this.core.reportUnreachable(number))
-    if (reason !== 'closed' || this.#soft.lead !== number || this.#soft.role !== 'follower') return
+    if (reason !== 'closed' || this.core.lead !== number || this.core.role !== 'follower') return
     this.act(() => this.core.forgetLeader())
     if (this.#members.isVoter) this.#failover.start()
   }
@@ -431,7 +434,6 @@ export class Driver<R> implements TransportHandler {
     const { term, lastIndex } = this.core
     if (soft.role === 'leader' && before.role !== 'leader') this.leadershipIndex = lastIndex
     if (soft.role !== 'leader') this.proposals.onLeadershipLost()
-    if (soft.lead !== NO_PEER) this.#failover.stop()
     if (soft.role === before.role && soft.lead === before.lead) return
     const fields = { role: soft.role, term, leader: this.leader }
     this.#components.log.info(fields, 'raft role changed')
@@ -458,13 +460,10 @@ export class Driver<R> implements TransportHandler {
 
   async #install(metadata: SnapshotMetadata, hardState: HardState): Promise<void> {
     const { proposals, snapshots } = this
-    const driverDependencies = {
+    const dependencies = {
       transfers: this.#transfers,
       applier: this.#applier,
       cache: this.#cache,
-    }
-    const dependencies = {
-      ...driverDependencies,
       components: this.#components,
       members: this.#members,
     }

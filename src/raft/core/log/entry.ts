@@ -85,3 +85,8 @@ export interface ConfChange {
   /** Opaque to the core. The runtime stores server IDs and addresses here. */
   readonly context?: Uint8Array
 }
+
+/** Compares logs by their last entries. Positive if `a` is more up to date (Raft §5.4.1). */
+export function compareLogs(a: EntryId, b: EntryId): number {
+  return a.term - b.term || a.index - b.index
+}

@@ -3,7 +3,7 @@
  * (pre-vote), §4.2.3 (leader stickiness). Follows the semantics of etcd-io/raft `raft.go` (`hup`,
  * `campaign`, `poll`).
  */
-import { NO_PEER, type EntryId } from '../log/entry.ts'
+import { compareLogs, NO_PEER, type EntryId } from '../log/entry.ts'
 import type { VoteRequest, VoteResponse } from '../message.ts'
 import type { Raft } from '../raft.ts'
 import { appendEntries, broadcastAppend, broadcastHeartbeat } from './replication.ts'
@@ -112,7 +112,17 @@ export function onVoteRequest(raft: Raft, request: VoteRequest): void {
   if (type === 'vote') {
     raft.electionElapsed = 0
     raft.vote = from
-  }
+  } else if (shouldWithdraw(raft, request)) raft.becomeFollower(raft.term, NO_PEER)
+}
+
+/**
+ * Whether a pre-candidate should leave the election to a rival that it has granted a pre-vote. The
+ * longer log wins, and then the lower ID. A learner's request is not a campaign (`informVoters`).
+ */
+function shouldWithdraw(raft: Raft, { from, index, logTerm }: VoteRequest): boolean {
+  if (!raft.options.breakTies || raft.role !== 'preCandidate') return false
+  if (!raft.tracker.membership.voters.ids.includes(from)) return false
+  return from < raft.id || compareLogs({ term: logTerm, index }, raft.log.last) > 0
 }
 
 /** Counts a vote for this candidate, and acts on the outcome. */

@@ -4,31 +4,35 @@
  * short random delay. This is safe for two reasons. Members that still hear from the leader reject
  * the pre-vote, so it only succeeds if a quorum has lost contact with the leader. And a member with
  * no known leader is not bound by a lease.
+ *
+ * The attempts continue at doubling intervals until the election timeout takes over. They are
+ * skipped rather than cancelled while a leader is known, because a rival may still depose it.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import type { Random } from '../../base/random.ts'
+import type { CoreEvent } from '../../core/core-event.ts'
+import { compareLogs } from '../../core/log/entry.ts'
 
 /** Delay before the first attempt, to give the other followers time to notice. */
 const FIRST_DELAY_MS = 5
-/** Maximum jitter added to each delay, so that one follower campaigns first and wins. */
-const JITTER_MS = 60
+/** Maximum jitter added to each delay, so that the followers do not campaign in lockstep. */
+const JITTER_MS = 10
 /** Fraction of the slowest link's delay allowance that is added to the maximum jitter. */
 const LINK_DELAY_FRACTION = 0.25
 /** Resolution of the jitter. */
 const JITTER_STEPS_PER_MS = 100
-/** Delay before retrying after a split vote or a missing quorum. */
-const RETRY_DELAY_MS = 80
+/** Delay before the second attempt. */
+const RETRY_DELAY_MS = 50
+/** Time left for a candidate to win, which takes a round trip and a write on a slow disk. */
+const ELECTION_MS = 250
 /** Attempts before falling back to the normal election timeout. */
-const ATTEMPTS_MAX = 4
+const ATTEMPTS_MAX = 6
 
 interface FailoverHooks {
   /** Reports whether no leader is known. False if this node is the leader. */
   readonly isLeaderless: () => boolean
   readonly campaign: () => void
-  /**
-   * Returns the slowest link's extra delay. The jitter grows with this delay, because overlapping
-   * vote requests split the vote.
-   */
+  /** Returns the slowest link's extra delay. */
   readonly lateMs: () => number
 }
 
@@ -36,7 +40,11 @@ interface FailoverHooks {
 export class Failover {
   readonly #components: { readonly clock: Clock; readonly random: Random }
   readonly #hooks: FailoverHooks
+  /** Defined while a failover is in progress. */
   #timer: Timer | undefined
+  #attempts = 0
+  /** Whether this member has voted, for itself or another, since its last attempt. */
+  #hasVoted = false
 
   constructor(
     components: { readonly clock: Clock; readonly random: Random },
@@ -48,7 +56,9 @@ export class Failover {
 
   /** Starts failing over. The caller must already have forgotten the leader. */
   start(): void {
-    this.#arm(FIRST_DELAY_MS, ATTEMPTS_MAX)
+    this.#attempts = 0
+    this.#hasVoted = false
+    this.#arm(FIRST_DELAY_MS)
   }
 
   stop(): void {
@@ -56,17 +66,45 @@ export class Failover {
     this.#timer = undefined
   }
 
-  #arm(delayMs: number, attempts: number): void {
+  /**
+   * Postpones the next attempt while a candidate can win, because it would depose that candidate.
+   * Brings it forward if a member with a shorter log campaigns, because that member has lost the
+   * leader too, and may need this one to take over.
+   */
+  onEvent(event: CoreEvent): void {
+    if (this.#timer === undefined) return
+    if (isVoteCast(event)) {
+      this.#hasVoted = true
+      this.#arm(Math.max(ELECTION_MS + this.#hooks.lateMs(), this.#retryDelayMs))
+    }
+    if (event.type !== 'voteAnswered' || this.#hasVoted) return
+    if (event.decision === 'granted') this.#arm(this.#retryDelayMs)
+    else if (event.decision === 'refused' && compareLogs(event.candidateLast, event.last) < 0)
+      this.#arm(0)
+  }
+
+  get #retryDelayMs(): number {
+    return RETRY_DELAY_MS * 2 ** Math.max(0, this.#attempts - 1)
+  }
+
+  #arm(delayMs: number): void {
     this.stop()
-    if (attempts === 0) return
     const { clock, random } = this.#components
     const maxJitterMs = Math.round(JITTER_MS + LINK_DELAY_FRACTION * this.#hooks.lateMs())
     const jitterMs = random.integer(maxJitterMs * JITTER_STEPS_PER_MS) / JITTER_STEPS_PER_MS
-    this.#timer = clock.after(delayMs + jitterMs, () => {
-      this.#timer = undefined
-      if (!this.#hooks.isLeaderless()) return
-      this.#hooks.campaign()
-      this.#arm(RETRY_DELAY_MS, attempts - 1)
-    })
+    this.#timer = clock.after(delayMs + jitterMs, () => this.#attempt())
   }
+
+  #attempt(): void {
+    this.#timer = undefined
+    this.#hasVoted = false
+    this.#attempts += 1
+    if (this.#attempts < ATTEMPTS_MAX) this.#arm(this.#retryDelayMs)
+    if (this.#hooks.isLeaderless()) this.#hooks.campaign()
+  }
+}
+
+function isVoteCast(event: CoreEvent): boolean {
+  if (event.type === 'roleChanged') return event.role === 'candidate'
+  return event.type === 'voteAnswered' && event.kind === 'vote' && event.decision === 'granted'
 }
