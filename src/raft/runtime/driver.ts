@@ -115,18 +115,19 @@ export class Driver<R> implements TransportHandler {
     })
     this.snapshots = this.#newSnapshotManager(options, recovered)
     const identity = { id: this.#members.self, applied: recovered.applied.index }
-    const { random } = components
     const events = new EventReporter(components, (peer) => this.#members.nameOf(peer))
     this.#failover = new Failover(components, {
       lateMs: () => this.links.lateMs,
       isLeaderless: () => this.core.lead === NO_PEER,
+      isVoter: () => this.#members.isVoter,
+      forgetLeader: () => this.act(() => this.core.forgetLeader()),
       campaign: () => this.act(() => this.core.campaign()),
     })
     const onEvent = (event: CoreEvent): void => {
       events.report(event)
       this.#failover.onEvent(event)
     }
-    const settings = { ...coreOptions(options), ...identity, random, onEvent }
+    const settings = { ...coreOptions(options), ...identity, random: components.random, onEvent }
     this.core = RaftCore.restore(settings, this.#cache)
     const timed = { members: this.#members, core: this.core, onChange: () => this.schedule() }
     this.links = new LinkTimings({ ...components, ...timed })
@@ -153,9 +154,9 @@ export class Driver<R> implements TransportHandler {
 
   #newApplier({ applied }: Recovered): Applier<R> {
     return new Applier(this.#components, applied, {
-      onEntry: ({ index, term }, response) => {
-        this.proposals.onApplied(index, term, response)
-        this.responses.record({ index, term }, response)
+      onEntry: (entry, response) => {
+        this.proposals.onApplied(entry.index, entry.term, response)
+        this.responses.record(entry, response)
       },
       onConfChange: (entry) => this.#onConfChange(entry),
       onRestored: ({ index }, sizeBytes) => {
@@ -306,6 +307,7 @@ export class Driver<R> implements TransportHandler {
       return
     }
     if (message.type === 'preVote' || message.type === 'vote') this.links.poll(this.#options)
+    this.#failover.onMessage(message)
     if (message.type === 'timeoutNow') void this.#campaignAfterApplying(message)
     else this.act(() => this.core.step(message))
     if (message.type === 'app') this.sync.onLeaderCommit(message.term, message.commit)
@@ -353,9 +355,8 @@ export class Driver<R> implements TransportHandler {
     const number = memberNumber(peer)
     this.emitter.contacts.onUnreachable(peer)
     this.act(() => this.core.reportUnreachable(number))
-    if (reason !== 'closed' || this.core.lead !== number || this.core.role !== 'follower') return
-    this.act(() => this.core.forgetLeader())
-    if (this.#members.isVoter) this.#failover.start()
+    if (this.core.lead === number && this.core.role === 'follower')
+      this.#failover.onLeaderLost(reason)
   }
 
   #tick(): void {

@@ -87,6 +87,11 @@ export class MemoryNetwork {
     this.#handlers.get(b)?.onUnreachable(a, 'closed')
   }
 
+  /** Tells `id` that it has lost `peer` without learning why, as when a relay ends a tunnel. */
+  loseLink(id: ServerId, peer: ServerId): void {
+    this.#handlers.get(id)?.onUnreachable(peer, 'timeout')
+  }
+
   /** Breaks the next `count` snapshot transfers, each after `chunks()` chunks. */
   breakSnapshots(count: number, chunks: () => number = () => 0): void {
     this.#snapshotsToBreak = count

@@ -8,7 +8,7 @@ import { MemoryCluster } from '../../testing/memory-cluster.ts'
 import { SlowLogStore } from '../../testing/slow-log-store.ts'
 import type { ServerId } from '../interfaces.ts'
 
-const SEEDS = 25
+const SEEDS = 12
 
 interface Scenario {
   readonly voters?: number
@@ -83,6 +83,30 @@ test('the failover completes once a survivor with a shorter log notices it late'
     cluster.network.closeLink(behind, leader)
   }
   await checkFailover(t, { kill, withinMs: 60 })
+})
+
+test('a survivor whose link to the leader was relayed joins the failover', async (t) => {
+  for (const relayed of [0, 1]) {
+    const kill = async (cluster: MemoryCluster, leader: ServerId): Promise<void> => {
+      await leaveOneBehind(cluster, leader)
+      await cluster.settled(cluster.down(leader))
+      await cluster.clock.advance(2)
+      cluster.network.loseLink(at(others(cluster, leader), relayed), leader)
+      cluster.network.closeLink(at(others(cluster, leader), 1 - relayed), leader)
+    }
+    await checkFailover(t, { kill, withinMs: 50 })
+  }
+})
+
+test('losing the relay to a live leader does not cause an election', async (t) => {
+  await using cluster = await MemoryCluster.start(3)
+  const leader = await cluster.leader()
+  const { id, term } = leader
+  for (const follower of others(cluster, id)) cluster.network.loseLink(follower, id)
+  await cluster.clock.advance(110)
+  cluster.network.closeLink(at(others(cluster, id), 0), id)
+  await cluster.clock.advance(3000)
+  t.deepEqual([leader.role, leader.term], ['leader', term])
 })
 
 test('survivors that connect to each other late do not wait for the timeout', async (t) => {

@@ -12,6 +12,7 @@ import type { Clock, Timer } from '../../base/clock.ts'
 import type { Random } from '../../base/random.ts'
 import type { CoreEvent } from '../../core/core-event.ts'
 import { compareLogs } from '../../core/log/entry.ts'
+import type { Message } from '../../core/message.ts'
 
 /** Delay before the first attempt, to give the other followers time to notice. */
 const FIRST_DELAY_MS = 5
@@ -27,10 +28,14 @@ const RETRY_DELAY_MS = 50
 const ELECTION_MS = 250
 /** Attempts before falling back to the normal election timeout. */
 const ATTEMPTS_MAX = 6
+/** How long after losing the leader for an unknown reason a pre-vote confirms that it has exited. */
+const SUSPICION_MS = 250
 
 interface FailoverHooks {
   /** Reports whether no leader is known. False if this node is the leader. */
   readonly isLeaderless: () => boolean
+  readonly isVoter: () => boolean
+  readonly forgetLeader: () => void
   readonly campaign: () => void
   /** Returns the slowest link's extra delay. */
   readonly lateMs: () => number
@@ -45,6 +50,7 @@ export class Failover {
   #attempts = 0
   /** Whether this member has voted, for itself or another, since its last attempt. */
   #hasVoted = false
+  #suspectsUntilMs = Number.NEGATIVE_INFINITY
 
   constructor(
     components: { readonly clock: Clock; readonly random: Random },
@@ -54,11 +60,20 @@ export class Failover {
     this.#hooks = hooks
   }
 
-  /** Starts failing over. The caller must already have forgotten the leader. */
-  start(): void {
-    this.#attempts = 0
-    this.#hasVoted = false
-    this.#arm(FIRST_DELAY_MS)
+  /**
+   * Handles the loss of a follower's link to the leader. Unless the leader closed it, a relay may
+   * be at fault, so the failover only starts if another member loses the leader at the same time.
+   */
+  onLeaderLost(reason: 'closed' | 'timeout'): void {
+    if (reason === 'closed') this.#start()
+    else this.#suspectsUntilMs = this.#components.clock.monotonicMs() + SUSPICION_MS
+  }
+
+  /** Must be called before the core receives the message. */
+  onMessage({ type }: Message): void {
+    if (type === 'app' || type === 'heartbeat') this.#suspectsUntilMs = Number.NEGATIVE_INFINITY
+    if (type !== 'preVote' || this.#hooks.isLeaderless()) return
+    if (this.#components.clock.monotonicMs() < this.#suspectsUntilMs) this.#start()
   }
 
   stop(): void {
@@ -81,6 +96,13 @@ export class Failover {
     if (event.decision === 'granted') this.#arm(this.#retryDelayMs)
     else if (event.decision === 'refused' && compareLogs(event.candidateLast, event.last) < 0)
       this.#arm(0)
+  }
+
+  #start(): void {
+    this.#hooks.forgetLeader()
+    this.#attempts = 0
+    this.#hasVoted = false
+    if (this.#hooks.isVoter()) this.#arm(FIRST_DELAY_MS)
   }
 
   get #retryDelayMs(): number {
