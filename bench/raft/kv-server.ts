@@ -13,12 +13,13 @@ import { nodeKey } from '../../src/identity/node-key.ts'
 import { createMesh } from '../../src/mesh/mesh.ts'
 import { AuthorityGate } from '../../src/cluster/roles/authority-gate.ts'
 import { HistoryWatch } from '../../src/cluster/links/history-watch.ts'
+import { ReservedLogStore } from '../../src/cluster/reserved-log-store.ts'
 import { ManagerProofs } from '../../src/cluster/roles/manager-proofs.ts'
 import { MemberFormats } from '../../src/cluster/upgrade/member-formats.ts'
 import { RaftTransport } from '../../src/mesh/raft/raft-transport.ts'
 import { LATEST_FORMAT } from '../../src/store/format.ts'
 import { Store } from '../../src/store/store.ts'
-import { FileLogStore, FileSnapshotStore, LevelLogStore, Raft } from '../../src/raft/index.ts'
+import { FileLogStore, FileSnapshotStore, Raft } from '../../src/raft/index.ts'
 import {
   TcpTransport,
   type LogStore,
@@ -88,7 +89,7 @@ function openLog(): LogStore {
   const store: LogStore =
     settings.log === 'file'
       ? new FileLogStore({ location, random: systemRandom })
-      : new LevelLogStore({ location })
+      : new ReservedLogStore({ location, dataDirectory: settings.directory, log: silentLogger })
   return settings.fsyncMs > 0 ? new SlowStore(store, settings.fsyncMs) : store
 }
 

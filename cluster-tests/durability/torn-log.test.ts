@@ -3,11 +3,15 @@
  * data may be lost, the node refuses to participate until it is recovered as described in
  * `docs/guides/troubleshooting.md`. Corruption is never ignored silently.
  */
-import { appendFileSync } from 'node:fs'
 import test from 'ava'
 import { SKEIN, run, skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { fetchText } from '../harness/http.ts'
-import { corruptBytes, newestLogFile, truncateWithin } from '../harness/raft-log-files.ts'
+import {
+  appendRecord,
+  corruptBytes,
+  newestLogFile,
+  truncateWithin,
+} from '../harness/raft-log-files.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 import { createWeb, nodeIdOf, pids } from '../harness/web.ts'
 
@@ -45,7 +49,7 @@ test.serial(
     const victim = await startAndKillManager(swarm, 8046)
     const first = swarm.node(0)
     // Simulate an interrupted write: the header of a 200-byte record and its first five bytes.
-    appendFileSync(newestLogFile(victim), Buffer.from('a1b2c3d4c80001ffffffffff', 'hex'))
+    appendRecord(newestLogFile(victim), Buffer.from('a1b2c3d4c80001ffffffffff', 'hex'))
     await skeinOk(first, 'service', 'scale', '--detach', 'web=4')
     await victim.start()
     await swarm.untilReady(first, 3)

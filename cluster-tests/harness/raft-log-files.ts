@@ -1,5 +1,5 @@
 /** Access to a stopped daemon's Raft log files, for tests that corrupt them. */
-import { closeSync, openSync, readFileSync, readSync, readdirSync, statSync } from 'node:fs'
+import { closeSync, openSync, readFileSync, readSync, readdirSync } from 'node:fs'
 import { truncateSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Daemon } from '../../scripts/daemon-process.ts'
@@ -22,11 +22,26 @@ export function truncateWithin(path: string, text: string): void {
   truncateSync(path, start + Math.floor(text.length / 2))
 }
 
-/** Inverts `length` bytes at `fraction` of the file's length. */
+/** Returns the length of the records, without the zeros that the daemon reserves after them. */
+function usedBytes(path: string): number {
+  return readFileSync(path).findLastIndex((byte) => byte !== 0) + 1
+}
+
+/** Writes `bytes` where the next record would go. */
+export function appendRecord(path: string, bytes: Uint8Array): void {
+  const file = openSync(path, 'r+')
+  try {
+    writeSync(file, bytes, 0, bytes.length, usedBytes(path))
+  } finally {
+    closeSync(file)
+  }
+}
+
+/** Inverts `length` bytes at `fraction` of the records' length. */
 export function corruptBytes(path: string, fraction: number, length = 16): void {
   const file = openSync(path, 'r+')
   try {
-    const position = Math.floor((statSync(path).size - length) * fraction)
+    const position = Math.floor((usedBytes(path) - length) * fraction)
     const bytes = Buffer.alloc(length)
     readSync(file, bytes, 0, length, position)
     writeSync(

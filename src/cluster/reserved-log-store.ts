@@ -2,11 +2,14 @@
  * A Raft log that keeps working on a full disk, so that the node can report its tasks, follow
  * those of other nodes and commit the removals that free space.
  *
- * Space is allocated beyond the end of LevelDB's write-ahead log, where no other program can take
- * it and LevelDB does not see it. When that runs out or LevelDB needs a new file, the write fails
- * as usual, and the log is reopened with space from the ballast.
+ * LevelDB's write-ahead log is extended with allocated zeros, which no other program can take. When
+ * they run out or LevelDB needs a new file, the write fails as usual, and the log is reopened with
+ * space from the ballast.
+ *
+ * This also makes syncs cheaper, because a write within the file's size rarely changes its inode.
+ * LevelDB writes at its own position, and skips zeros when it recovers (`db/log_reader.cc`).
  */
-import { open, readdir } from 'node:fs/promises'
+import { open, readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { asStorageError, isDiskFullError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
@@ -17,11 +20,20 @@ import { LevelLogStore, type AppendBatch, type LogContents } from '../raft/index
 
 const RESERVED_BYTES = 1024 * 1024
 
-/** The reserve is topped up whenever this much has been written. */
-const TOP_UP_BYTES = 32 * 1024
+/** The reserve is checked after this many writes or bytes. LevelDB may have a new file by then. */
+const CHECK_WRITES = 64
+const CHECK_BYTES = 256 * 1024
 
-/** The approximate size of a write without its entries. */
+/** Generous estimates of the size of a write without its entries, and of an entry without data. */
 const WRITE_OVERHEAD_BYTES = 128
+const ENTRY_OVERHEAD_BYTES = 16
+
+interface WriteAheadLog {
+  readonly name: string
+  /** An estimate of LevelDB's position in the file at the last check. */
+  usedBytes: number
+  sizeBytes: number
+}
 
 interface ReservedLogOptions {
   readonly location: string
@@ -31,7 +43,10 @@ interface ReservedLogOptions {
 
 export class ReservedLogStore extends LevelLogStore {
   readonly #options: ReservedLogOptions
+  /** Written since the last check. */
+  #writes = 0
   #writtenBytes = 0
+  #current: WriteAheadLog | undefined
 
   constructor(options: ReservedLogOptions) {
     super(options)
@@ -40,6 +55,7 @@ export class ReservedLogStore extends LevelLogStore {
 
   override async open(): Promise<LogContents> {
     const { dataDirectory } = this.#options
+    this.#current = undefined
     try {
       if (!isDiskFull(dataDirectory)) {
         const contents = await super.open()
@@ -68,9 +84,10 @@ export class ReservedLogStore extends LevelLogStore {
 
   override async append(batch: AppendBatch): Promise<void> {
     await super.append(batch)
+    this.#writes += 1
     this.#writtenBytes += WRITE_OVERHEAD_BYTES
-    for (const { data } of batch.entries) this.#writtenBytes += data.length
-    if (this.#writtenBytes >= TOP_UP_BYTES) await this.#reserve()
+    for (const { data } of batch.entries) this.#writtenBytes += ENTRY_OVERHEAD_BYTES + data.length
+    if (this.#writes >= CHECK_WRITES || this.#writtenBytes >= CHECK_BYTES) await this.#reserve()
   }
 
   /** A purge starts a new write-ahead log. */
@@ -81,14 +98,24 @@ export class ReservedLogStore extends LevelLogStore {
 
   /** A failure is only logged, because the log works without its reserve. */
   async #reserve(): Promise<void> {
+    if (this.#current !== undefined) this.#current.usedBytes += this.#writtenBytes
+    this.#writes = 0
     this.#writtenBytes = 0
     const directory = join(this.#options.location, 'level')
     try {
-      const [newest = ''] = (await readdir(directory))
-        .filter((name) => name.endsWith('.log'))
+      const [name = ''] = (await readdir(directory))
+        .filter((each) => each.endsWith('.log'))
         .toSorted((a, b) => Number.parseInt(b, 10) - Number.parseInt(a, 10))
-      await using file = await open(join(directory, newest), 'r+')
-      await preallocate(file, (await file.stat()).size + RESERVED_BYTES, { keepsSize: true })
+      const path = join(directory, name)
+      if (this.#current?.name !== name) {
+        const { size } = await stat(path)
+        this.#current = { name, usedBytes: size, sizeBytes: size }
+      }
+      const current = this.#current
+      if (current.sizeBytes - current.usedBytes >= RESERVED_BYTES + CHECK_BYTES) return
+      const sizeBytes = current.usedBytes + RESERVED_BYTES + 2 * CHECK_BYTES
+      await using file = await open(path, 'r+')
+      if (await preallocate(file, sizeBytes)) current.sizeBytes = sizeBytes
     } catch (error) {
       this.#options.log.warn({ err: error }, 'cannot reserve space for the raft log')
     }

@@ -60,6 +60,5 @@ async function grow(dataDirectory: string, targetBytes: number): Promise<void> {
   const opening = open(join(dataDirectory, BALLAST_FILE), 'a', 0o600)
   await using file = await opening.catch(ignoreErrno('ENOSPC', 'EDQUOT'))
   if (file === undefined) return
-  while (bytes <= targetBytes && (await preallocate(file, bytes, { keepsSize: false })))
-    bytes += STEP_BYTES
+  while (bytes <= targetBytes && (await preallocate(file, bytes))) bytes += STEP_BYTES
 }

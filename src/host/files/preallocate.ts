@@ -3,8 +3,6 @@ import type { FileHandle } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { Lazy } from '../../base/lazy.ts'
 
-const FALLOC_FL_KEEP_SIZE = 1
-
 type Fallocate = (file: number, mode: number, offset: number, length: number) => Promise<number>
 
 const fallocate = new Lazy(async (): Promise<Fallocate | undefined> => {
@@ -15,17 +13,12 @@ const fallocate = new Lazy(async (): Promise<Fallocate | undefined> => {
 })
 
 /**
- * Allocates the first `bytes` of a file, so that writing them cannot fail for lack of space. With
- * `keepsSize`, readers do not see the addition. Returns false if the space is not available, or the
- * host does not support this.
+ * Extends a file to `bytes` with allocated zeros, so that writing them cannot fail for lack of
+ * space. Returns false if the space is not available, or the host does not support this.
  */
-export async function preallocate(
-  file: FileHandle,
-  bytes: number,
-  { keepsSize }: { readonly keepsSize: boolean },
-): Promise<boolean> {
+export async function preallocate(file: FileHandle, bytes: number): Promise<boolean> {
   const call = await fallocate.get()
   const { size } = await file.stat()
   if (size >= bytes) return true
-  return (await call?.(file.fd, keepsSize ? FALLOC_FL_KEEP_SIZE : 0, size, bytes - size)) === 0
+  return (await call?.(file.fd, 0, size, bytes - size)) === 0
 }

@@ -30,8 +30,7 @@ export async function prepareSpare(path: string): Promise<void> {
   const stats = await stat(path).catch(ignoreErrno('ENOENT'))
   if (stats === undefined) return
   await using spare = await open(sparePath(path), 'a', 0o600).catch(ignoreErrno('ENOSPC', 'EDQUOT'))
-  if (spare !== undefined)
-    await preallocate(spare, stats.size + HEADROOM_BYTES, { keepsSize: false })
+  if (spare !== undefined) await preallocate(spare, stats.size + HEADROOM_BYTES)
 }
 
 async function maybeSwap(path: string, content: Uint8Array): Promise<boolean> {

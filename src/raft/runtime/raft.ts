@@ -280,9 +280,8 @@ export class Raft<R> implements AsyncDisposable {
   async apply(data: Uint8Array, options: CallOptions = {}): Promise<Applied<R>> {
     assertCommand(data)
     assertAccepted(this.#components.stateMachine, data)
-    const { index, term, response } = await this.#propose(data, options)
     // The cast is safe: only entries without data have no response.
-    return { index, term, response: response as R }
+    return (await this.#propose(data, options)) as Applied<R>
   }
 
   /**

@@ -140,6 +140,8 @@ export class Proposals<R> {
 
   /** Rejects proposals from earlier terms, which cannot commit after an entry of `term`. */
   #dropOlderTerms(term: Term): void {
+    // This runs for every entry, so avoid the iterator if there is no other term.
+    if (this.#waiting.size === Number(this.#waiting.has(term))) return
     for (const [older, calls] of this.#waiting) {
       if (older >= term) continue
       this.#waiting.delete(older)
