@@ -28,7 +28,7 @@ const RETRY_DELAY_MS = 50
 const ELECTION_MS = 250
 /** Attempts before falling back to the normal election timeout. */
 const ATTEMPTS_MAX = 6
-/** How long after losing the leader for an unknown reason a pre-vote confirms that it has exited. */
+/** How long after an unexplained loss of the leader a pre-vote confirms that it has exited. */
 const SUSPICION_MS = 250
 
 interface FailoverHooks {
