@@ -40,7 +40,9 @@ if ! mkdir -p build/native 2>/dev/null || [ ! -w build/native ]; then
   exit 0
 fi
 # Compile to a temporary file and rename it, so that running processes keep the addon they loaded.
-part=$target.$$
+# Processes in separate PID namespaces can have the same ID.
+unique=$$.$(date +%N)
+part=$target.$unique
 if ! "$compiler" -std=gnu11 -O2 -Wall -Wextra -Werror=implicit-function-declaration -fPIC -shared \
   -fvisibility=hidden -pthread -I"$headers" -o "$part" native/*.c; then
   rm -f "$part"
@@ -50,12 +52,12 @@ fi
 # Link statically if a static libc is available. The keeper then runs on older systems too, and
 # uses less memory.
 compile_keeper() {
-  "$compiler" -std=gnu11 -Os -s -Wall -Wextra "$@" -o "$keeper.$$" native/keeper/*.c
+  "$compiler" -std=gnu11 -Os -s -Wall -Wextra "$@" -o "$keeper.$unique" native/keeper/*.c
 }
 if compile_keeper -static 2>/dev/null || compile_keeper; then
-  mv -f "$keeper.$$" "$keeper"
+  mv -f "$keeper.$unique" "$keeper"
 else
-  rm -f "$keeper.$$" "$keeper"
+  rm -f "$keeper.$unique" "$keeper"
   echo "skein: the keeper failed to compile (see above). Containers will have no DNS while the daemon is down."
 fi
 mv -f "$part" "$target"
