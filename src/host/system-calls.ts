@@ -14,6 +14,9 @@ const SEEK_HOLE = 4
 const AT_FDCWD = -100
 const AT_SYMLINK_NOFOLLOW = 0x100
 const FS_IOC_FIEMAP = 0xc0_20_66_0b
+const FS_IOC_FSGETXATTR = 0x80_1c_58_1f
+const FS_XFLAG_IMMUTABLE = 0x08
+const FS_XFLAG_APPEND = 0x10
 const FIEMAP_EXTENT_SHARED = 0x2000n
 /** The sizes of `struct fiemap` and `struct fiemap_extent`, in 64-bit words. */
 const FIEMAP_WORDS = { header: 4, extent: 7 }
@@ -151,6 +154,14 @@ function seek(descriptor: number, offset: number, whence: number): number | unde
   if (result >= 0) return result
   if (koffi.errno() !== constants.errno.ENXIO) check(-1, 'lseek')
   return undefined
+}
+
+/** A locked file is immutable or append-only. Not every file system has these attributes. */
+export function inodeAttributes(descriptor: number): { isLocked: boolean; projectId: number } {
+  const fields = new Uint32Array(7)
+  const [flags = 0, , , projectId = 0] =
+    ioctlCall(descriptor, FS_IOC_FSGETXATTR, fields) < 0 ? [] : fields
+  return { isLocked: (flags & (FS_XFLAG_IMMUTABLE | FS_XFLAG_APPEND)) !== 0, projectId }
 }
 
 /** A range of bytes on a disk. */

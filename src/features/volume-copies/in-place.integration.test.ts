@@ -1,4 +1,3 @@
-import { execFileSync, spawnSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import test from 'ava'
@@ -55,22 +54,6 @@ test('a file that gets a link outside the volume during a copy is not patched', 
   await nodes.copy()
   t.deepEqual(describeFiles(nodes.path('b/db')), describeFiles(nodes.path('a/db')))
   t.true(fs.readFileSync(nodes.path('b/.backup')).equals(original))
-})
-
-rootTest('an immutable file stops a copy before anything has changed', async (t) => {
-  await using nodes = await CopyNodes.start()
-  for (const name of ['first', 'second']) nodes.write(`a/db/${name}`, 'old')
-  await nodes.copy()
-  const old = describeFiles(nodes.path('b/db'))
-  if (spawnSync('chattr', ['+i', nodes.path('b/db/second')]).status !== 0)
-    return t.pass('the file system has no immutable files')
-  using cleanUp = new DisposableStack()
-  cleanUp.defer(() => void execFileSync('chattr', ['-i', nodes.path('b/db/second')]))
-  nodes.write('a/db/first', 'new')
-  fs.rmSync(nodes.path('a/db/second'))
-  await t.throwsAsync(nodes.copy(), { message: /cannot reproduce \.\/second on this node: EPERM/ })
-  t.deepEqual(describeFiles(nodes.path('b/db')), old)
-  t.deepEqual(await nodes.inspect('b', 'db'), ['copy'])
 })
 
 test('the journal of release 0.4.0, whose new tree links the old files, is finished', async (t) => {

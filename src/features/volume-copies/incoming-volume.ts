@@ -114,6 +114,8 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
   #keeps = false
   #isForced = false
   #canClone = false
+  /** Set if an update in place could fail after its commit. */
+  #needsNewTree = false
   #identity: Identity | undefined
   /** Holds the scan of the existing volume, which the installation updates. */
   #scanner: VolumeScanner | undefined
@@ -171,7 +173,8 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
   }
 
   get sharing(): Sharing {
-    if (!this.#keeps && this.#existing?.isVacant === false) return 'in place'
+    const isReused = !this.#keeps && !this.#needsNewTree
+    if (isReused && this.#existing?.isVacant === false) return 'in place'
     return this.#canClone ? 'reflinks' : 'none'
   }
 
@@ -251,13 +254,17 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
     const plan = required(this.#plan)
     const claimSpace = (bytes: number): Promise<void> => this.#claimSpace(bytes)
     const options = { ...context, plan, paths: this.#paths, sharing: this.sharing, claimSpace }
-    try {
-      this.#staged = await buildTree(options)
-    } catch (error) {
+    const staged = await buildTree(options).catch(async (error: unknown) => {
       // The next attempt must read the existing files again.
       if (isSwarmError(error, 'STORAGE_CORRUPT')) await removeScan(this.#scanFile)
       throw error
+    })
+    if (staged === undefined) {
+      this.#needsNewTree = true
+      await this.removeStaged()
+      return await this.build(context)
     }
+    this.#staged = staged
     // The patches may make files longer.
     const patchBytes = this.#staged.patches.reduce((sum, patch) => sum + patch.patchBytes, 0)
     const isShort = patchBytes > (await bytesAboveReserve(this.#paths.patches))

@@ -6,16 +6,9 @@
  * - Otherwise the tree is complete. It shares reflinks with a kept volume where that is possible,
  *   and the patches apply to those.
  */
-import { constants } from 'node:fs'
-import { access, link, mkdir, open, stat, type FileHandle } from 'node:fs/promises'
+import { link, mkdir, open, type FileHandle } from 'node:fs/promises'
 import { defined } from '../../base/assert.ts'
-import {
-  SwarmError,
-  errorText,
-  hasErrno,
-  ignoreErrno,
-  preconditionError,
-} from '../../base/errors.ts'
+import { SwarmError, errorText, hasErrno } from '../../base/errors.ts'
 import { PackedMap } from '../../base/packed-map.ts'
 import { StepSlices } from '../../base/time-slices.ts'
 import { SMALL_FILE_BYTES } from '../../host/files/file-inspection.ts'
@@ -40,6 +33,7 @@ import { isSameEntry, type Entry } from '../../volumes/scanning/entry.ts'
 import type { StagedCopy } from '../../volumes/scanning/install-journal.ts'
 import { splitPath } from '../../volumes/scanning/manifest.ts'
 import { ENTRY_BYTES, canPatch, entriesToBuild, hasSameStamp, type Sharing } from './file-reuse.ts'
+import { isChangeable } from './in-place-check.ts'
 import type { NumberedEntry } from './manifest-diff.ts'
 import type { StepContext } from './messages.ts'
 import { SEGMENT_BYTES } from '../../volumes/scanning/segments.ts'
@@ -59,8 +53,8 @@ interface BuildOptions extends StepContext {
   readonly claimSpace: (bytes: number) => Promise<void>
 }
 
-/** The caller must sync the result. */
-export async function buildTree(options: BuildOptions): Promise<StagedCopy> {
+/** The caller must sync the result. Returns undefined if the volume cannot be updated in place. */
+export async function buildTree(options: BuildOptions): Promise<StagedCopy | undefined> {
   const { paths, sharing } = options
   const tree = sharing === 'in place' ? paths.changes : paths.tree
   await mkdir(tree, { mode: 0o700 })
@@ -107,6 +101,7 @@ class TreeBuilder {
   readonly #files: OpenFiles
   readonly #options: BuildOptions
   readonly #buffer = Buffer.allocUnsafeSlow(SEGMENT_BYTES)
+  #isObstructed = false
   readonly #oldBuffer = Buffer.allocUnsafeSlow(SEGMENT_BYTES)
 
   constructor(files: OpenFiles, options: BuildOptions) {
@@ -114,14 +109,17 @@ class TreeBuilder {
     this.#options = options
   }
 
-  async build(): Promise<StagedCopy> {
+  async build(): Promise<StagedCopy | undefined> {
     const { plan, sharing } = this.#options
     const { writer, batches } = this.#files
     if (sharing === 'in place') await this.#findLinks()
-    for (const numbered of entriesToBuild(plan, sharing))
+    for (const numbered of entriesToBuild(plan, sharing)) {
       await explainingFailure(numbered[1], this.#add(numbered))
+      if (this.#isObstructed) return undefined
+    }
     const removed = sharing === 'in place' ? await this.#findRemoved() : []
     await batches.flush()
+    if (this.#isObstructed) return undefined
     // Attributes of directories come last, because new files would inherit a default ACL.
     const directories = this.#directories.finish()
     for (const entry of directories) await explainingFailure(entry, this.#setXattrs(entry))
@@ -146,7 +144,7 @@ class TreeBuilder {
     const mayStay = sharing === 'in place' && file.old !== undefined
     const stays = mayStay && (await this.#maybeKeep(file, numbered[0]))
     if (mayStay) this.#isReplaced.set(file.entry.path, !stays)
-    if (mayStay && !stays) await this.#assertChangeable(file.entry.path)
+    if (mayStay && !stays) await this.#checkChangeable(file.entry.path)
     if (!stays) await this.#stage(file)
     progress.doneBytes = Math.min(doneBytes, progress.totalBytes)
     await this.#slices.maybeYield()
@@ -166,7 +164,7 @@ class TreeBuilder {
     if (!canPatch(file, this.#patches.length < FEW_PATCHES ? SMALL_FILE_BYTES : 0)) return false
     if (this.#linked.has(path) || (await hasOtherNames(this.#options.paths.volume, path)))
       return false
-    await this.#assertChangeable(path)
+    await this.#checkChangeable(path)
     await this.#patch(file)
     return true
   }
@@ -177,7 +175,7 @@ class TreeBuilder {
     if (number === STAGED) return
     this.#staying.set(path, STAGED)
     const entry = defined(this.#options.plan.diff.entries.at(number), 'a directory')
-    await this.#assertChangeable(path)
+    await this.#checkChangeable(path)
     await this.#stage({ entry, old: undefined, changed: [] })
     this.#touched.push(entry)
   }
@@ -188,24 +186,17 @@ class TreeBuilder {
       const { parent } = splitPath(entry.path)
       await this.#slices.maybeYield()
       if (this.#isReplaced.has(entry.path) || !this.#staying.has(parent)) continue
-      await explainingFailure(entry, this.#assertChangeable(entry.path))
+      await explainingFailure(entry, this.#checkChangeable(entry.path))
       await explainingFailure(entry, this.#touch(parent))
       removed.push(entry.path)
     }
     return removed
   }
 
-  /** An installation cannot be undone, so it must not meet an immutable file or a subvolume. */
-  async #assertChangeable(path: string): Promise<void> {
+  async #checkChangeable(path: string): Promise<void> {
     const { volume, changes } = this.#options.paths
     await using location = await locateIn(volume, path)
-    const { directory, name, stats } = location
-    if (stats === undefined || stats.isSymbolicLink()) return
-    // A file that is only read-only can still be replaced.
-    const probe = access(directory.at(name), constants.W_OK)
-    await (stats.isDirectory() ? probe : probe.catch(ignoreErrno('EACCES')))
-    if (!stats.isDirectory() || stats.dev === (await stat(changes)).dev) return
-    throw preconditionError(`${fromByteString(path)} is on another file system on this node`)
+    this.#isObstructed ||= !(await isChangeable(location, changes))
   }
 
   async #stage(file: ComparedFile): Promise<void> {
@@ -227,6 +218,9 @@ class TreeBuilder {
     await batches.flush()
     await using staged = await findEntry(root, linkPath)
     if (staged?.stats !== undefined) return await this.#create(file)
+    await this.#checkChangeable(linkPath)
+    await this.#checkChangeable(splitPath(linkPath).parent)
+    if (this.#isObstructed) return
     await using source = await locateIn(this.#options.paths.volume, linkPath)
     const { directory, name } = await writer.locate(path)
     await link(source.directory.at(source.name), directory.at(name))

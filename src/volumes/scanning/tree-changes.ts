@@ -4,6 +4,7 @@
  * merge can be interrupted and repeated.
  */
 import { rename } from 'node:fs/promises'
+import { hasErrno } from '../../base/errors.ts'
 import { SELINUX_LABEL } from '../../formats/tar/file-metadata.ts'
 import { discardTree, type CleanUpComponents } from '../../host/clean-ups.ts'
 import { Directory, toByteString, type FileLocation } from '../../host/files/rooted-files.ts'
@@ -65,8 +66,14 @@ async function setMetadata({ directory, name }: FileLocation, entry: Entry): Pro
   const path = directory.at(name)
   await directory.calls.lchown(path, entry.uid, entry.gid)
   const wanted = new Set([SELINUX_LABEL, ...entry.xattrs.map(([key]) => toByteString(key))])
-  for (const key of readXattrs(path, 'latin1').keys())
-    if (!wanted.has(key)) removeXattr(path, Buffer.from(key, 'latin1'))
+  for (const key of readXattrs(path, 'latin1').keys()) {
+    try {
+      if (!wanted.has(key)) removeXattr(path, Buffer.from(key, 'latin1'))
+    } catch (error) {
+      // XFS lists an ACL under two names, and removes both at once.
+      if (!hasErrno(error, 'ENODATA')) throw error
+    }
+  }
   for (const [key, value] of entry.xattrs) setXattr(path, key, Buffer.from(value, 'base64'))
   await directory.chmod(name, entry.mode)
   setModifiedTime(path, BigInt(entry.modifiedNs))

@@ -6,6 +6,7 @@ import type { CopyRequest, CopyResult } from '../interfaces.ts'
 import { systemClock } from '../../../base/clock.ts'
 import { silentLogger } from '../../../base/log.ts'
 import { systemRandom } from '../../../base/random.ts'
+import { CleanUps } from '../../../host/clean-ups.ts'
 import { Reclaimer } from '../../../host/reclaimer.ts'
 import { PeerNetwork } from '../../../image/testing/peer-network.ts'
 import type { TaskPlan } from '../../../runtime/executor.ts'
@@ -51,6 +52,7 @@ export class CopyNodes implements AsyncDisposable {
   aroundPause = (work: () => Promise<void>): Promise<void> => work()
   #pausedMs = 0
   readonly #nodes = new Map<string, TestNode>()
+  readonly #cleanUps = new AsyncDisposableStack()
 
   /** Starts the nodes `a` and `b`, optionally with data directories on other disks. */
   static async start(directories: Partial<Record<'a' | 'b', string>> = {}): Promise<CopyNodes> {
@@ -71,7 +73,9 @@ export class CopyNodes implements AsyncDisposable {
     await this.#nodes.get(name)?.copies[Symbol.asyncDispose]()
     const directory = join(this.directory, name)
     const seal = createOptionsCipher(SYSTEM, directory)
-    const volumes = await VolumeStore.open({ ...SYSTEM, seal }, directory)
+    const cleanUps = new CleanUps({ ...SYSTEM, report: () => undefined }, directory)
+    const volumes = await VolumeStore.open({ ...SYSTEM, seal, cleanUps }, directory)
+    this.#cleanUps.use(cleanUps)
     const isEnabled = (): boolean => this.hasIdentities
     volumes.identities.swarm = {
       nodeId: name,
@@ -146,6 +150,7 @@ export class CopyNodes implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     for (const { copies } of this.#nodes.values()) await copies[Symbol.asyncDispose]()
+    await this.#cleanUps.disposeAsync()
     rmSync(this.directory, { recursive: true })
   }
 }
