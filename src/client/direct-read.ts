@@ -5,17 +5,14 @@
  */
 import { connect } from 'node:net'
 
-export interface DirectRead {
+interface DirectRead {
   /** The path and the query. Like the headers, it must not contain line breaks. */
   readonly target: string
   readonly headers: Readonly<Record<string, string>>
   readonly signal?: AbortSignal | undefined
 }
 
-export interface WholeResponse {
-  readonly status: number
-  readonly text: string
-}
+type WholeResponse = Readonly<{ status: number; text: string }>
 
 /** @throws the socket's error, or ECONNRESET if the response is incomplete */
 export async function readDirectly(
