@@ -39,18 +39,20 @@ interface MarkElement {
   readonly element: SetElement
 }
 
-const MARK_LOCAL = 'fib daddr type local meta l4proto { tcp, udp, sctp } meta mark set'
+const MARK = 'meta l4proto { tcp, udp, sctp } meta mark set'
 const PORT = 'meta l4proto . th dport'
+/** VXLAN packets never count as established, so each of them pays for the route lookup. */
 const ASSIGN_CHAIN = `  chain assign {
     meta mark set ip daddr map @vips return
     meta mark set ip6 daddr map @vips6 return
     ct state established,related return
     ip daddr 127.0.0.0/8 return
     ip6 daddr ::1 return
-    meta nfproto ipv4 ${MARK_LOCAL} ${PORT} map @ports return
-    meta nfproto ipv6 ${MARK_LOCAL} ${PORT} map @ports6 return
-    meta nfproto ipv4 ${MARK_LOCAL} ip daddr . ${PORT} map @bound
-    meta nfproto ipv6 ${MARK_LOCAL} ip6 daddr . ${PORT} map @bound6
+    fib daddr type != local return
+    meta nfproto ipv4 ${MARK} ${PORT} map @ports return
+    meta nfproto ipv6 ${MARK} ${PORT} map @ports6 return
+    meta nfproto ipv4 ${MARK} ip daddr . ${PORT} map @bound
+    meta nfproto ipv6 ${MARK} ip6 daddr . ${PORT} map @bound6
   }`
 
 const REFUSE = 'meta mark @closed meta l4proto tcp reject with tcp reset'
