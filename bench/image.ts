@@ -24,14 +24,19 @@ interface TarEntry {
 }
 
 /**
- * Returns the image as a docker-archive tar.
+ * Returns the image as a docker-archive tar. `programs` are static executables to add to `/bin`.
  * @throws if this machine has no static BusyBox
  */
-export function benchImage(): Buffer {
+export function benchImage(programs: Readonly<Record<string, Buffer>> = {}): Buffer {
   const layer = tar([
     { name: 'bin/', mode: 0o755, kind: '5' },
     { name: 'tmp/', mode: 0o1777, kind: '5' },
-    { name: 'bin/busybox', mode: 0o755, kind: '0', data: staticBusybox() },
+    ...Object.entries({ busybox: staticBusybox(), ...programs }).map(([name, data]): TarEntry => ({
+      name: `bin/${name}`,
+      mode: 0o755,
+      kind: '0',
+      data,
+    })),
     ...APPLETS.map((applet): TarEntry => ({
       name: `bin/${applet}`,
       mode: 0o777,

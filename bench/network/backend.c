@@ -1,8 +1,9 @@
 /*
  * A minimal HTTP server. One thread and one epoll instance serve a listener in each of the given
- * network namespaces, so three backends cost the same context switches as one.
+ * network namespaces, so three backends cost the same context switches as one. Without a
+ * namespace, it listens in its own.
  *
- *   backend PORT NETNS...
+ *   backend PORT [NETNS...]
  *
  * Every request gets the same response, and `Connection: close` is honoured. On SIGUSR1, the server
  * prints the number of connections that each listener has accepted. It assumes that a request ends
@@ -44,10 +45,13 @@ static void fail(const char *what) {
   exit(1);
 }
 
-static int listen_in(const char *netns, int port) {
+static void enter(const char *netns) {
   int namespace = open(netns, O_RDONLY | O_CLOEXEC);
   if (namespace < 0 || setns(namespace, CLONE_NEWNET) != 0) fail(netns);
   close(namespace);
+}
+
+static int listen_on(int port) {
   int fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
   int one = 1;
   struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons((unsigned short)port)};
@@ -105,7 +109,7 @@ static void print_counts(void) {
 }
 
 int main(int argc, char **argv) {
-  if (argc < 3 || argc - 2 > LISTENERS_MAX) return 2;
+  if (argc < 2 || argc - 2 > LISTENERS_MAX) return 2;
   signal(SIGPIPE, SIG_IGN);
   struct sigaction action = {.sa_handler = on_signal};
   sigaction(SIGUSR1, &action, NULL);
@@ -117,11 +121,12 @@ int main(int argc, char **argv) {
   sigaddset(&blocked, SIGUSR1);
   sigprocmask(SIG_BLOCK, &blocked, &waiting);
   int epoll = epoll_create1(EPOLL_CLOEXEC);
-  for (int index = 2; index < argc; index += 1) {
-    listeners[listener_count] = listen_in(argv[index], atoi(argv[1]));
+  do {
+    if (argc > 2) enter(argv[2 + listener_count]);
+    listeners[listener_count] = listen_on(atoi(argv[1]));
     watch(epoll, listeners[listener_count]);
     listener_count += 1;
-  }
+  } while (2 + listener_count < argc);
   print_counts();
   for (;;) {
     struct epoll_event events[EVENTS];

@@ -6,13 +6,17 @@ import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { openSync, closeSync, readFileSync, rmSync } from 'node:fs'
 import { basename, join } from 'node:path'
+import { SLOWDOWN_FACTOR } from '../../../scripts/daemon-process.ts'
 import { EngineClient, poll } from './engine-client.ts'
 import { findProcesses, removeCgroups, unmountBelow } from './process-table.ts'
 
-const START_TIMEOUT_MS = 60_000
+const START_TIMEOUT_MS = 60_000 * SLOWDOWN_FACTOR
 const STOP_TIMEOUT_MS = 60_000
-/** Polling interval during startup, and therefore the resolution of startup times. */
-const START_POLL_MS = 5
+/**
+ * Polling interval during startup, and therefore the resolution of startup times. It is much
+ * longer on an emulated machine, where each poll is expensive.
+ */
+const START_POLL_MS = 5 * SLOWDOWN_FACTOR ** 2
 
 interface DaemonCommand {
   readonly file: string

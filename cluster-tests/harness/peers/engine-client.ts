@@ -6,6 +6,7 @@
 import { Agent, request, type IncomingMessage } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { z } from 'zod'
+import { SLOWDOWN_FACTOR } from '../../../scripts/daemon-process.ts'
 
 /**
  * An API version that all peers support. With older versions, dockerd queries a registry every time
@@ -13,7 +14,7 @@ import { z } from 'zod'
  */
 const API_VERSION = 'v1.41'
 
-const RESPONSE_TIMEOUT_MS = 60_000
+const RESPONSE_TIMEOUT_MS = 60_000 * SLOWDOWN_FACTOR
 
 /** Maximum response size. `GET /tasks` returns about 100 KiB for 50 tasks. */
 const RESPONSE_BYTES_MAX = 32 * 1024 * 1024
@@ -69,6 +70,23 @@ export class EngineClient {
   async initSwarm(listenAddress: string, advertiseAddress: string): Promise<void> {
     const body = { ListenAddr: listenAddress, AdvertiseAddr: advertiseAddress, Spec: {} }
     await this.#send('POST', '/swarm/init', JSON.stringify(body))
+  }
+
+  async workerToken(): Promise<string> {
+    const swarm = z.object({ JoinTokens: z.object({ Worker: z.string() }) })
+    return swarm.parse(JSON.parse(await this.#send('GET', '/swarm'))).JoinTokens.Worker
+  }
+
+  /** Both addresses include a port. */
+  async joinSwarm(join: { address: string; manager: string; token: string }): Promise<void> {
+    const { address, manager, token } = join
+    const body = {
+      ListenAddr: address,
+      AdvertiseAddr: address,
+      RemoteAddrs: [manager],
+      JoinToken: token,
+    }
+    await this.#send('POST', '/swarm/join', JSON.stringify(body))
   }
 
   /** Leaves the swarm, which stops its tasks. */
