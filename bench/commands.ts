@@ -20,7 +20,7 @@ installed package's command. The first PROGRAM also runs the daemon.
 `
 
 const SERVICES = ['api', 'cache', 'database', 'queue', 'web']
-/** These rounds fill the page cache and the compile cache, and are not counted. */
+/** The first rounds fill the page cache and the compile cache, and are not counted. */
 const WARM_UP_ROUNDS = 3
 
 interface Client {

@@ -27,7 +27,7 @@ const DAY_MS = 24 * 60 * 60_000
 const SECTOR_BYTES = 512
 /** The position of the written sectors in a block device's `stat` file. */
 const SECTORS_FIELD = 6
-/** With their index and the log, these rows make a volume of about 225 MB. */
+/** Enough rows for a volume of about 225 MB, with their index and the log. */
 const ROWS = 520_000
 
 const { values } = parseArgs({

@@ -57,7 +57,7 @@ for (const { mesh } of nodes) {
 const rng = new Rng(seed, 'scenario')
 const { callsMs, links } = await callAcrossSites(network, workers, { rng, count })
 const table = markdownTable([
-  ['Nodes', 'Pairs', 'Time for a call each way', 'Most relayed links', 'Idle relayed links'],
+  ['Nodes', 'Pairs', 'Time for both calls', 'Most relayed links', 'Idle relayed links'],
   [size, callsMs.length, formatRange(summarise(callsMs), 1_000, 's'), links.peak, links.idle].map(
     String,
   ),

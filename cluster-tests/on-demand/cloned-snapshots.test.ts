@@ -137,7 +137,7 @@ for (const fileSystem of ['xfs', 'btrfs'] as const) {
   })
 }
 
-testRequiring('root', 'mounts', 'xfs').serial('a nearly full disk gets no clones', async (t) => {
+testRequiring('root', 'mounts', 'xfs').serial('a nearly full disk avoids clones', async (t) => {
   await using database = await Database.start('xfs')
   await database.nodes.copy()
   database.nodes.aroundPause = (work) => {

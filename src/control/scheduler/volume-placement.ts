@@ -37,7 +37,7 @@ import { STILL_STOPPING, homeAt, waitingReason, type Home } from './home.ts'
 import { NODE_FAILURES_MAX } from './ranking.ts'
 import { firstNodeOf, groupAnchorsOf, hasOnlyAnchors } from '../../store/specs/single-host.ts'
 
-/** A task that waits for a report notices this soon that the node has gone down instead. */
+/** How often a task that waits for a report checks whether the node is down instead. */
 const REPORT_RETRY_MS = 1_000
 
 /** Returns the task's home, or undefined if the task may be assigned to any node. */

@@ -273,7 +273,7 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
     await assertSpace(this.#components.diskSpace, patchBytes, context.signal)
   }
 
-  /** Syncs what was built, or returns false if that takes a sync of the whole file system. */
+  /** Syncs what was built, or returns false if that requires a sync of the whole file system. */
   async maybeSync(): Promise<boolean> {
     // The files that stay may not be on disk yet, unless they are a copy.
     if (this.#existing?.isCopy !== true) return false

@@ -91,7 +91,7 @@ class TreeBuilder {
   readonly #directories = new EntryListBuilder()
   /** The number of each directory that stays in place, by path, or `STAGED`. */
   readonly #staying = new PackedMap<number>()
-  /** Those of them that are in the tree. */
+  /** The directories that stay in place and are also in the tree. */
   readonly #touched: Entry[] = []
   /** Tells for each changed path that the volume has whether it gets a new file. */
   readonly #isReplaced = new PackedMap<boolean>()

@@ -11,7 +11,7 @@ export const COPY_AGE_LABEL = 'skein.volumes.max-copy-age'
 
 /** The interval at which a primary copies its volumes to its standby. */
 export const COPY_INTERVAL_LABEL = 'skein.standby.copy-interval'
-/** With this interval, the standby of a quiet PostgreSQL writes just under 2 GB a day. */
+/** The shortest interval at which a quiet PostgreSQL's standby writes under 2 GB a day. */
 const COPY_INTERVAL_DEFAULT_MS = 25_000
 
 /** Copies that pause a task for more than this share of the time cause a warning. */

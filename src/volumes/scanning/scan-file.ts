@@ -62,7 +62,7 @@ interface SavedScan {
   /** The file's inode and ctime, and the end of its last complete line. */
   readonly stamp: string
   readonly sizeBytes: number
-  /** What the file says about each inode that has changed since. */
+  /** The stored scan of each inode that has changed since the file was written. */
   readonly outdated: Map<string, FileScan | undefined>
 }
 

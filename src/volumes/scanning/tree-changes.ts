@@ -70,7 +70,7 @@ async function setMetadata({ directory, name }: FileLocation, entry: Entry): Pro
     try {
       if (!wanted.has(key)) removeXattr(path, Buffer.from(key, 'latin1'))
     } catch (error) {
-      // XFS lists an ACL under two names, and removes both at once.
+      // XFS lists an ACL under two names, and removes both together.
       if (!hasErrno(error, 'ENODATA')) throw error
     }
   }

@@ -16,7 +16,7 @@ interface Scenario {
   readonly maxWriteMs?: number
   /** Simulated time within which a successor must have committed a write. */
   readonly withinMs: number
-  /** Stops the leader. By default, all survivors see its connections close at once. */
+  /** Stops the leader. By default, all survivors see its connections close immediately. */
   readonly kill?: (cluster: MemoryCluster, leader: ServerId) => Promise<void>
 }
 
