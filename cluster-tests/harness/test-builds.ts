@@ -221,7 +221,7 @@ function setVersion(bytes: Buffer, version: string): void {
 
 /** Replaces the body of `runProgram` in `src/executable.ts`, which has no code cache. */
 function setEntryPoint(bytes: Buffer, code: string): void {
-  const [head, tail] = ['function runProgram(isDaemon){', '.main()']
+  const [head, tail] = ['function runProgram(isDaemon){', '.main(process.argv.slice(2))']
   const start = indexOf(bytes, head) + head.length
   bytes.write(code.padEnd(indexOf(bytes, tail, start) + tail.length - start), start)
 }
