@@ -121,8 +121,7 @@ iptablesTest('a user-named bridge is exempted, reported and repaired', async (t)
     'ip link delete shop0',
     'ip link set shop0 down',
     'ip address flush dev shop0',
-    // The kernel may list a link twice while the daemon is changing others.
-    'ip link set $(ip -br link | grep -o "^skc[0-9a-z]*" | sort -u) nomaster',
+    'ip link set $(ip -br link show master shop0 | cut -d@ -f1) nomaster',
     // A legacy table causes no event, but Docker's bridge does.
     `${DOCKER_RULES.map((rule) => `iptables-legacy ${rule}; `).join('')} ip link add docker0 type bridge`,
   ]) {
