@@ -10,9 +10,11 @@
 import { fstatSync } from 'node:fs'
 import { spawn } from 'node:child_process'
 import type { Stats } from 'node:fs'
-import { mkdir, readFile, realpath, stat, writeFile, type FileHandle } from 'node:fs/promises'
+import { mkdir, readFile, readdir, realpath, stat, symlink, writeFile } from 'node:fs/promises'
+import type { FileHandle } from 'node:fs/promises'
 import { SwarmError } from '../../base/errors.ts'
-import { findInRoot, pinEntry, type OpenLocation } from '../../host/files/rooted-files.ts'
+import { findInRoot, pinEntry, toByteString } from '../../host/files/rooted-files.ts'
+import type { OpenLocation } from '../../host/files/rooted-files.ts'
 import { runTool, toolEnvironment } from '../../host/run-command.ts'
 import type { TaskMount } from '../shared/mounts.ts'
 import { openMountSource } from '../shared/volumes.ts'
@@ -30,6 +32,16 @@ const RESTRICTIVE_OPTIONS: ReadonlySet<string> = new Set(['ro', 'nosuid', 'nodev
 /** The descriptors that mount(8) inherits. */
 const TARGET = '/proc/self/fd/3'
 const SOURCE = '/proc/self/fd/4'
+
+/** The links in `/dev` through which a program opens its own streams. */
+const STREAM_LINKS: ReadonlyMap<string, string> = new Map([
+  ['fd', '/proc/self/fd'],
+  ['stdin', '/proc/self/fd/0'],
+  ['stdout', '/proc/self/fd/1'],
+  ['stderr', '/proc/self/fd/2'],
+])
+/** The mount point of the host's `/dev` inside a private one. */
+const HOST_DEVICES = '.skein-host'
 
 interface OverlayRequest {
   readonly mode: MountingMode
@@ -97,7 +109,8 @@ export class MountedRoot implements Disposable {
 
   /** Mounts the host's `/proc`, `/sys` and `/dev`, and `resolv.conf` if the image has one. */
   async mountSystem(resolverPath: string): Promise<void> {
-    for (const path of ['/proc', '/sys', '/dev']) await this.mount(hostBindMount(path))
+    for (const path of ['/proc', '/sys']) await this.mount(hostBindMount(path))
+    await this.#mountDevices()
     await using resolver = await findResolverFile(this.path)
     if (resolver !== undefined)
       await this.mount({ ...hostBindMount(RESOLVER_FILE), source: resolverPath })
@@ -136,6 +149,27 @@ export class MountedRoot implements Disposable {
 
   [Symbol.dispose](): void {
     this.#release()
+  }
+
+  /**
+   * Shares the host's `/dev`, if it has the stream links. The kernel does not create them, and root
+   * can replace them by accident. Without them, whatever the task writes to `/dev/stdout` would go
+   * to a file in the host's memory, so it gets a private `/dev` with links to the host's devices.
+   */
+  async #mountDevices(): Promise<void> {
+    const host = hostBindMount('/dev')
+    const entries = await readdir(`${this.#holderProcPath}/root/dev`, { withFileTypes: true })
+    const streams = entries.filter(
+      (entry) => STREAM_LINKS.has(entry.name) && entry.isSymbolicLink(),
+    )
+    if (streams.length === STREAM_LINKS.size) return this.mount(host)
+    await this.mount({ ...host, type: 'tmpfs', options: ['nosuid', 'mode=755', 'size=64m'] })
+    await this.mount({ ...host, destination: `/dev/${HOST_DEVICES}` })
+    const devices = entries.map(({ name }) => [name, `${HOST_DEVICES}/${name}`] as const)
+    await using directory = await makeDirectoryInRoot(this.path, '/dev')
+    for (const [name, target] of new Map([...devices, ...STREAM_LINKS])) {
+      await symlink(target, directory.at(toByteString(name)))
+    }
   }
 
   async #ensureMountPoint(path: string, isDirectory: boolean): Promise<OpenLocation> {

@@ -15,6 +15,7 @@ import { firstMissing, testUnless, type MissingPrerequisite } from '../../base/t
 import { copyLayers } from '../../image/storage/layer-copy.ts'
 import { chooseExecutor, type ChooseOptions } from '../choose-executor.ts'
 import { findTool } from '../../host/find-tool.ts'
+import { runTool } from '../../host/run-command.ts'
 import { runProbe } from '../shared/probe-run.ts'
 import {
   executorConformance,
@@ -283,6 +284,30 @@ testWithMounts.serial(
     })
   },
 )
+
+for (const [problem, damage] of [
+  ['is missing', 'rm stdout'],
+  ['is a regular file', 'rm stdout && touch stdout'],
+]) {
+  testWithMounts(`a task’s /dev/stdout works if the host’s ${problem}`, async (t) => {
+    const directory = await mkdtemp(join(dataDirectory, 'streams-'))
+    for (const name of ['rootfs', 'upper', 'work']) await mkdir(join(directory, name))
+    const mode = isRoot ? 'chroot' : 'user-chroot'
+    using root = await MountedRoot.open({ mode, nsenter, directory, lower: ['../rootfs'] })
+    // This replaces /dev only in the task's namespace.
+    const replaceDev = `mount -t tmpfs dev /dev && cd /dev && echo 21 >sensor &&
+      ln -s /proc/self/fd fd && ln -s fd/0 stdin && ln -s fd/1 stdout && ln -s fd/2 stderr`
+    const onHost = (script: string): Promise<string> => runTool([...root.enter, 'sh', '-c', script])
+    await onHost(`${replaceDev} && ${damage}`)
+    const listDev = 'stat -c "%N %s" /dev/*'
+    const before = await onHost(listDev)
+    await root.mountSystem('/etc/hosts')
+    const inRoot = [...root.enter, nsenter, `--root=${directory}/rootfs`, '--']
+    const script = 'cat /dev/sensor | cat /dev/stdin >/dev/stdout'
+    t.is(await runTool([...inRoot, '/bin/sh', '-c', `(${script}) | cat`]), '21\n')
+    t.is(await onHost(listDev), before)
+  })
+}
 
 const copyingFixture = fixtures.get('copy') ?? fixtures.get('proot')
 const testWithCopiedRoot = testUnless(
