@@ -1,10 +1,11 @@
 /** Writes an archive from the daemon to a file or to standard output. */
 import { createWriteStream } from 'node:fs'
-import { rename, rm, stat } from 'node:fs/promises'
+import { rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { syncPath } from '../../base/durable-file.ts'
 import { hasErrno, ignoreErrno } from '../../base/errors.ts'
+import { statOutput } from '../../host/files/output-path.ts'
 import { CommandError, type Console } from '../parser/command.ts'
 import { openErrorText } from './input.ts'
 
@@ -44,10 +45,7 @@ export async function writeAtomically(
   path: string,
   archive: AsyncIterable<Uint8Array>,
 ): Promise<void> {
-  const isSpecialFile = await stat(path).then(
-    (stats) => !stats.isFile(),
-    () => false,
-  )
+  const isSpecialFile = (await statOutput(path))?.isFile() === false
   const target = isSpecialFile ? path : `${path}.part`
   try {
     // A leftover file would keep its own mode, and a link would lead elsewhere.

@@ -6,7 +6,8 @@ import { execFile, execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { chmodSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
-import { symlinkSync, truncateSync, writeFileSync } from 'node:fs'
+import { statSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs'
+import { open } from 'node:fs/promises'
 import { createServer, request as httpRequest } from 'node:http'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { tmpdir } from 'node:os'
@@ -332,6 +333,20 @@ test('a failed build exits with 1, and its output cannot control the terminal', 
   const quiet = await daemon.skein(['build', '-q', directory])
   t.like(quiet, { exitCode: 1, out: '' })
   t.true(quiet.err.endsWith('\nred\n50%\\u0008\nno\\u0007\n'), quiet.err)
+})
+
+test('a device named by --iidfile is not removed, and a redirected stream is refused', async (t) => {
+  const daemon = await TestDaemon.start(t)
+  const directory = folder(t, { Dockerfile: '', id: 'kept' })
+  const device = join(folder(t, {}), 'null')
+  symlinkSync('/dev/null', device)
+  t.like(await daemon.skein(['build', '--iidfile', device, directory]), { exitCode: 0 })
+  t.true(statSync(device).isCharacterDevice())
+  await using file = await open(join(directory, 'id'))
+  const refused = await daemon.skein(['build', '--iidfile', `/dev/fd/${file.fd}`, directory])
+  t.is(refused.exitCode, 1)
+  t.regex(refused.err, /not a pipe or a terminal; specify a file name/)
+  t.is(daemon.builds.length, 1)
 })
 
 test('a quiet build still prints the warnings of the daemon', async (t) => {

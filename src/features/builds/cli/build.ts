@@ -1,6 +1,7 @@
 /** `skein image build` */
 import { rm, writeFile } from 'node:fs/promises'
 import { describeFileError, readBytes } from '../../../compose/source-text.ts'
+import { statOutput } from '../../../host/files/output-path.ts'
 import { buildSource, streamContext, type BuildSource } from './build-context.ts'
 import { builderFlag, parseBuilder } from '../../../cli/flags/builder-flag.ts'
 import { ImageBuilder, buildKitProblem, chooseBuilder } from './image-builder.ts'
@@ -68,8 +69,7 @@ export const build: Command = {
     const source = await openContext(args)
     const quiet = args.flag('quiet')
     const idFile = args.text('iidfile')
-    // An ID from an earlier build must not survive a failure.
-    if (idFile !== undefined) await checkIdFile(idFile, rm(idFile, { force: true }))
+    if (idFile !== undefined) await removeOldId(idFile)
     const choice = await chooseBuilder(context, parseBuilder(args))
     const flag = BUILDKIT_FLAGS.find((name) => args.has(name))
     const needsBuildKit = flag !== undefined || !('archive' in source)
@@ -144,4 +144,11 @@ async function checkIdFile(path: string, operation: Promise<void>): Promise<void
     const reason = describeFileError(error as NodeJS.ErrnoException)
     throw new CommandError(`cannot write the image ID to ${path}: ${reason}`)
   }
+}
+
+/** An ID from an earlier build must not survive a failure. Devices and pipes are left alone. */
+async function removeOldId(path: string): Promise<void> {
+  const stats = await statOutput(path)
+  if (stats !== undefined && !stats.isFile() && !stats.isDirectory()) return
+  await checkIdFile(path, rm(path, { force: true }))
 }

@@ -133,6 +133,7 @@ test('a bad destination is refused, and a size limit suggests splitting', async 
   await using directory = await temporaryDirectory()
   const path = `${directory.path}/shop.skein`
   await t.throwsAsync(BundleWriter.create(directory.path), { message: /not a regular file/ })
+  await t.throwsAsync(BundleWriter.create('/dev/fd/9999'), { message: /not a pipe or a terminal/ })
   await t.throwsAsync(BundleWriter.create(`${path}/x`), { message: /cannot write.*no such file/ })
   await t.throwsAsync(BundleWriter.create(path, { partBytes: 100 }), { message: /at least 16KiB/ })
   const script = `

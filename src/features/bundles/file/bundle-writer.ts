@@ -3,7 +3,7 @@
  * complete and synced, so an interrupted write leaves an earlier bundle of that name intact.
  */
 import { createHash, randomUUID } from 'node:crypto'
-import { open, rename, rm, stat, type FileHandle } from 'node:fs/promises'
+import { open, rename, rm, type FileHandle } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { at } from '../../../base/assert.ts'
 import { syncPath } from '../../../base/durable-file.ts'
@@ -11,6 +11,7 @@ import { ignoreErrno, invalidArgument, SwarmError } from '../../../base/errors.t
 import { memoryText } from '../../../formats/size-text.ts'
 import { BLOCK_BYTES } from '../../../formats/tar/tar-header.ts'
 import { tarEnd, tarHeader, tarPadding } from '../../../formats/tar/tar-writer.ts'
+import { statOutput } from '../../../host/files/output-path.ts'
 import { digestFromHex, type Digest } from '../../../image/oci/digest.ts'
 import { writeAt } from '../../../image/storage/write-at.ts'
 import { asFileError } from './file-errors.ts'
@@ -62,7 +63,7 @@ export class BundleWriter implements AsyncDisposable {
     if (!(partBytes >= PART_BYTES_MIN)) {
       throw invalidArgument(`${path}: a part must be at least ${memoryText(PART_BYTES_MIN)}`)
     }
-    const existing = await stat(path).catch(() => undefined)
+    const existing = await statOutput(path)
     if (existing?.isFile() === false) {
       throw invalidArgument(`${path}: not a regular file; specify a file name`)
     }
