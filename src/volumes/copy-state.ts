@@ -7,7 +7,7 @@
  *   volumes/.copies/NAME/marker      the volume is an unchanged copy
  *   volumes/.copies/NAME/unused      a takeover kept the volume, and nothing has mounted it since
  *   volumes/.copies/NAME/scan        the chunks of its files, so that they need not be read again
- *   volumes/.copies/NAME/scan-summary  a checksum of all its files, and the digest of its manifest
+ *   volumes/.copies/NAME/scan-summary  checksums of all its files, and the digest of its manifest
  *   volumes/.copies/NAME/incoming/   a copy that is being received
  *   volumes/.copies/.journals/NAME   a copy that is being installed
  * ```

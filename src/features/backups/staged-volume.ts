@@ -15,10 +15,10 @@ import { makeNode, setModifiedTime, setXattr } from '../../host/system-calls.ts'
 import { writeAt } from '../../image/storage/write-at.ts'
 import { NO_ENTRIES } from '../../volumes/scanning/entry-list.ts'
 import type { Entry } from '../../volumes/scanning/entry.ts'
+import type { ClonedFile } from '../../volumes/scanning/file-reading.ts'
 import { SEGMENT_BYTES, byIndex, segmentLength } from '../../volumes/scanning/segments.ts'
 import { inodeKey } from '../../volumes/scanning/tree-listing.ts'
-import { VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
-import type { ClonedFile, ScanOptions } from '../../volumes/scanning/volume-scanner.ts'
+import { VolumeScanner, type ScanOptions } from '../../volumes/scanning/volume-scanner.ts'
 import { descriptorPath, maybeClone } from '../../volumes/shared-extents.ts'
 
 /** The space that is assumed for a file's inode and name. */

@@ -385,7 +385,7 @@ test('volumes that are missing or on other storage are refused', async (t) => {
 
 test('a manifest must describe a proper tree', async (t) => {
   const metadata = { mode: 0o644, uid: 0, gid: 0, modifiedNs: '0', linkPath: '', xattrs: [] }
-  const file: Entry = { ...metadata, path: './file', type: 'file', sizeBytes: 0, segments: [] }
+  const file: Entry = { ...metadata, path: './new', type: 'file', sizeBytes: 0, segments: [] }
   const valid: Entry[] = [
     { ...file, path: '.', type: 'directory' },
     { ...file, path: './link', type: 'symlink', linkPath: '/etc' },
@@ -397,11 +397,14 @@ test('a manifest must describe a proper tree', async (t) => {
   await t.notThrowsAsync(decode({}))
   const segments = [{ index: 0, keys: keyOf(Buffer.from('four')) }]
   const invalid: readonly Partial<Entry>[] = [
-    ...['./..', './../x', '/etc/x', './link/passwd', './link', './a/b', './a\0'].map((path) => ({
-      path,
-    })),
+    ...['./..', './../x', '/etc/x', './link/passwd', './link', './a', './z/b', './a\0'].map(
+      (path) => ({
+        path,
+      }),
+    ),
     { type: 'hardlink', linkPath: '/etc/passwd' },
     { type: 'hardlink', linkPath: './link/passwd' },
+    { type: 'hardlink', linkPath: '.' },
     { sizeBytes: 3, segments },
     { sizeBytes: -1 },
   ]

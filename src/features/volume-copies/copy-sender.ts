@@ -7,7 +7,7 @@ import { syncFileSystems } from '../../host/files/durable-directory.ts'
 import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import { isExternalVolume } from '../../store/specs/local-volume.ts'
 import { mountedStorageError, type VolumeStore } from '../../volumes/volume-store.ts'
-import { totalBytes } from '../../volumes/scanning/manifest.ts'
+import { totalBytes } from '../../volumes/scanning/entry-list.ts'
 import type { VolumeSummary } from '../../volumes/scanning/scan-file.ts'
 import type { PackRequest, Message, SendStep, Step, StepContext } from './messages.ts'
 import { OutgoingVolume } from './outgoing-volume.ts'
@@ -205,7 +205,8 @@ export class CopySender implements AsyncDisposable {
   /** `open` lists the volumes that containers had open when the final pass began. */
   async #seal(takenMs: number, open: ReadonlySet<string>): Promise<void> {
     for (const outgoing of this.#outgoing) {
-      const { volume, version, fingerprint } = outgoing
+      const { volume, version } = outgoing
+      const fingerprint = await outgoing.fingerprint()
       await version.seal({ fingerprint, takenMs, isOpen: open.has(volume.name) })
     }
   }
@@ -222,8 +223,11 @@ export class CopySender implements AsyncDisposable {
       await syncFileSystems(this.#outgoing.map(({ volume }) => volume.mountpoint))
       const copy = { nodeId: this.toNodeId, copiedAt: wallTimeText(clock.wallMs()) }
       for (const outgoing of this.#outgoing) {
-        const { volume, version, fingerprint } = outgoing
-        await volumes.copies.mark(volume.name, { ...copy, fingerprint })
+        const { volume, version } = outgoing
+        await volumes.copies.mark(volume.name, {
+          ...copy,
+          fingerprint: await outgoing.fingerprint(),
+        })
         await version.leaveBehind(this.toNodeId)
       }
     })

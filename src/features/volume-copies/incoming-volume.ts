@@ -1,12 +1,10 @@
 /** One volume on the destination of a copy: its existing files, and the data that has arrived. */
-import { lstat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { assert } from '../../base/assert.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { bytesAboveReserve } from '../../host/disk-space.ts'
 import type { DiskSpace } from '../../host/reclaimer.ts'
-import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import type { ExchangeComponents } from '../../image/chunks/transfer/download-peers.ts'
 import type { Digest } from '../../image/oci/digest.ts'
 import { DiskReserve } from '../../image/storage/disk-reserve.ts'
@@ -15,9 +13,9 @@ import type { VolumeVersion } from '../../store/specs/volume-version.ts'
 import type { KeptVolume } from '../../volumes/copy-state.ts'
 import { saveIdentities, type Identity } from '../../volumes/identity-file.ts'
 import { supportsReflinks } from '../../volumes/shared-extents.ts'
-import { mountsIn } from '../../volumes/volume-mount.ts'
 import type { VolumeStore } from '../../volumes/volume-store.ts'
 import { ChunkPlan } from './chunk-plan.ts'
+import { examineVolume, type ExistingVolume } from './existing-volume.ts'
 import type { PlannedPack } from './planned-pack.ts'
 import { syncPath } from '../../base/durable-file.ts'
 import { ManifestDiff } from './manifest-diff.ts'
@@ -27,18 +25,17 @@ import {
   type Installation,
   type StagedCopy,
 } from '../../volumes/scanning/install-journal.ts'
-import { NO_ENTRIES, type EntryList } from '../../volumes/scanning/entry-list.ts'
-import { encodeManifest, type Manifest } from '../../volumes/scanning/manifest.ts'
+import { NO_ENTRIES } from '../../volumes/scanning/entry-list.ts'
+import { encodeManifest } from '../../volumes/scanning/manifest.ts'
 import { layerOfBytes } from './memory-layer.ts'
 import type { ReceiveStep, StepContext } from './messages.ts'
 import { ReceivedChunks } from './received-chunks.ts'
-import { emptySourceProblem, replacementProblem, type ReplacedVolume } from './replacement-rule.ts'
+import { emptySourceProblem, replacementProblem } from './replacement-rule.ts'
 import { removeScan } from '../../volumes/scanning/scan-file.ts'
-import { currentSummary, scanAndSummarise, summaryOf } from './volume-summary.ts'
-import { SourceLink } from './source-link.ts'
+import { scanAndSummarise, summaryOf } from './volume-summary.ts'
+import { SourceLink, type HeldManifest } from './source-link.ts'
 import { assertSpace, type MeasuredVolume } from './space-estimates.ts'
 import { buildTree, hasOtherNames } from './tree-builder.ts'
-import { treeFingerprint } from '../../volumes/scanning/tree-listing.ts'
 import { VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
 import type { PairVolume, Snapshot } from './methods.ts'
 import { removeTree } from '../../host/files/tree-removal.ts'
@@ -80,18 +77,6 @@ interface IncomingOptions extends Pick<ReceiveStep, 'fromNodeId' | 'existing' | 
   readonly onBytes: (bytes: number) => void
 }
 
-/** The volume as it was when the copy began. */
-interface ExistingVolume extends ReplacedVolume {
-  readonly volume: Volume
-  readonly fingerprint: string
-  /** Set if the volume has not changed since its last scan. */
-  readonly manifest: Digest | undefined
-  /** Whether this is only an empty directory, which has taken the place of a volume. */
-  readonly isVacant: boolean
-  /** Whether only something other than a task has written to it. */
-  readonly isEdited: boolean
-}
-
 export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
   readonly name: string
   readonly #components: IncomingComponents
@@ -105,8 +90,8 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
   #wasUsed = (): boolean => false
   #existing: ExistingVolume | undefined
   /** An unchanged volume is not scanned, unless the source's differs from it. */
-  #old: { readonly entries: EntryList; readonly layer: ChunkSource } | undefined
-  #new: { readonly manifest: Manifest; readonly layer: ChunkSource } | undefined
+  #old: HeldManifest | undefined
+  #new: HeldManifest | undefined
   #received: ReceivedChunks | undefined
   #plan: ChunkPlan | undefined
   #staged: StagedCopy = { patches: [] }
@@ -165,7 +150,7 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
   }
 
   get sizeBytes(): number {
-    return this.#new?.manifest.entries.dataBytes ?? 0
+    return this.#new?.entries.dataBytes ?? 0
   }
 
   get belongsToPair(): boolean {
@@ -189,7 +174,9 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
     await volumes.exclusively([name], async () => {
       await volumes.copies.beforeRead(name)
       await this.removeStaged()
-      this.#existing = await this.#examine(signal)
+      const scanner = (this.#scanner = await this.#openScanner())
+      const options = { scanner, identifies: this.#identifies, signal }
+      this.#existing = await examineVolume(volumes, name, options)
       this.heldManifest = this.#existing?.manifest
       this.#wasUsed = volumes.copies.watch(name)
     })
@@ -216,23 +203,23 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
     if (this.isUpToDate || digest === this.#new?.layer.indexDigest) return
     if (this.#existing !== undefined && this.#old === undefined)
       await this.#scanExisting(this.#existing.volume, signal)
-    const similar = [this.#new?.layer, this.#old?.layer].filter((layer) => layer !== undefined)
+    const held = [this.#new, this.#old].filter((manifest) => manifest !== undefined)
     this.#plan = undefined
-    const manifest = await this.#link.manifest(digest, similar, signal)
-    this.#new = { manifest, layer: await layerOfBytes(encodeManifest(manifest)) }
+    const manifest = await this.#link.manifest(digest, held, signal)
+    this.#new = { ...manifest, layer: await layerOfBytes(encodeManifest(manifest)) }
   }
 
   /** @throws ALREADY_EXISTS */
   checkFinalManifest(): void {
     if (this.isUpToDate || this.#old === undefined || this.#existing?.version !== undefined) return
-    this.#onProblem(emptySourceProblem(this.#old.entries, required(this.#new).manifest.entries))
+    this.#onProblem(emptySourceProblem(this.#old.entries, required(this.#new).entries))
   }
 
   /** Returns the chunks that the last manifest needs and this node lacks. */
   async missingPacks(): Promise<readonly PlannedPack[]> {
     if (this.isUpToDate) return []
     if (this.#plan?.packs.length === 0) return []
-    const { entries } = required(this.#new).manifest
+    const { entries } = required(this.#new)
     const received = required(this.#received)
     const oldEntries = this.#old?.entries ?? NO_ENTRIES
     this.#plan = undefined
@@ -292,7 +279,13 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
     const { fingerprint } = this.#existing ?? {}
     // Nothing is replaced, and the marker will reveal an edit since the first look.
     const known = this.isUpToDate && this.#old === undefined ? this.#existing : undefined
-    this.#existing = await this.#examine(signal, known)
+    const options = {
+      scanner: await this.#openScanner(),
+      identifies: this.#identifies,
+      signal,
+      known,
+    }
+    this.#existing = await examineVolume(this.#components.volumes, this.name, options)
     const isChanged = this.#wasUsed() || fingerprint !== this.#existing?.fingerprint
     if (isChanged || (await this.#hasGainedLinks())) {
       const message = `volume ${this.name} was used or changed during the copy, so it was kept`
@@ -308,7 +301,7 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
 
   async installation(copy: VolumeCopy): Promise<Installation> {
     const { identities } = this.#components.volumes
-    const { labels } = required(this.#new).manifest
+    const { labels } = required(this.#new)
     const old = this.#existing?.volume
     const root = this.sharing === 'in place' ? this.#paths.volume : this.#paths.tree
     const isRecorded = old !== undefined && isDeepStrictEqual(old.labels, labels)
@@ -324,16 +317,16 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
 
   /** Lists the new files once they are in place, and returns their fingerprint. */
   async scanInstalled(): Promise<string> {
-    const { manifest, layer } = required(this.#new)
+    const { labels, entries, layer } = required(this.#new)
     // The listing is about to need their memory.
     this.#plan = this.#old = undefined
-    const scanner = this.#scanner ?? (await this.#openScanner())
-    const listing = await scanner.assume(manifest.entries)
+    const scanner = required(this.#scanner)
+    const listing = await scanner.assume(entries)
     // The file system may have rounded a time, or added an attribute.
-    if (listing.entries.equals(manifest.entries))
-      scanner.summarise(summaryOf(listing, { ...manifest, manifest: layer.indexDigest }))
+    if (await listing.entries.equals(entries))
+      scanner.summarise(await summaryOf(listing, { labels, manifest: layer.indexDigest }))
     await scanner.save()
-    return listing.entries.fingerprint
+    return scanner.summary?.fingerprint ?? (await listing.entries.fingerprint())
   }
 
   /** Call while still holding the volume, after it was installed or found to be up to date. */
@@ -380,35 +373,11 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
   }
 
   async #scanExisting(volume: Volume, signal: AbortSignal): Promise<void> {
-    const scanner = await this.#openScanner()
+    const scanner = required(this.#scanner)
     const { entries, layer } = await scanAndSummarise(scanner, volume, signal)
     await scanner.save()
     this.#old = { entries, layer }
-    this.#scanner = scanner
     this.heldManifest = layer.indexDigest
-  }
-
-  /** Call while holding the volume exclusively. @throws FAILED_PRECONDITION */
-  async #examine(signal: AbortSignal, known?: ExistingVolume): Promise<ExistingVolume | undefined> {
-    const { name } = this
-    const { volumes } = this.#components
-    const { identities, copies } = volumes
-    const found = await volumes.find(name)
-    if (found === undefined) return undefined
-    await this.#assertReplaceable(found)
-    const scanner = await this.#openScanner()
-    const isKnown = known !== undefined && known.volume.createdAt === found.createdAt
-    const summary = isKnown
-      ? known
-      : await currentSummary(scanner, found, { signal, isUrgent: true })
-    const fingerprint = summary?.fingerprint ?? (await treeFingerprint(found.mountpoint))
-    const identity = await (this.#identifies ? identities.ensure(name) : identities.read(name))
-    const isVacant = identity === undefined && identities.hasFile(name)
-    if (!isVacant) await copies.checkMarker(name, fingerprint)
-    const { version, state } = (await identities.read(name)) ?? {}
-    const isCopy = !isVacant && (await volumes.find(name))?.copy !== undefined
-    const facts = { version, isCopy, isVacant, isEdited: state === 'changed' }
-    return { volume: found, fingerprint, manifest: summary?.manifest, ...facts }
   }
 
   #problemWith(source: VolumeVersion | undefined): string | undefined {
@@ -446,15 +415,6 @@ export class IncomingVolume implements MeasuredVolume, AsyncDisposable {
       await this.#components.diskSpace.reclaim(bytes)
       await this.#reserve.consume(bytes)
     }
-  }
-
-  async #assertReplaceable(volume: Volume): Promise<void> {
-    const { name, mountpoint } = volume
-    await this.#components.volumes.assertReplaceable(volume)
-    const isLink = (await lstat(mountpoint)).isSymbolicLink()
-    if (!isLink && (await mountsIn(mountpoint)).length === 0) return
-    const message = `volume ${name}: ${mountpoint} is a symbolic link or contains a mount point`
-    throw new SwarmError('FAILED_PRECONDITION', message)
   }
 
   async removeStaged(): Promise<void> {

@@ -1,16 +1,18 @@
 /**
  * Compares two manifests by their text, so that the entries of unchanged files need not be parsed.
- * The order of the entries only affects the speed. Directories and hard links always count as
- * changed, because what happens to them depends on other entries.
+ * Hard links and the directories above a change count as changed too, because what happens to them
+ * depends on other entries.
  */
 import { defined } from '../../base/assert.ts'
 import { PackedMap } from '../../base/packed-map.ts'
 import { StepSlices } from '../../base/time-slices.ts'
-import type { EntryList } from '../../volumes/scanning/entry-list.ts'
+import { linesIn, type Block, type EntryList } from '../../volumes/scanning/entry-list.ts'
 import type { Entry } from '../../volumes/scanning/entry.ts'
+import { splitPath } from '../../volumes/scanning/manifest.ts'
+import { orderKey } from '../../volumes/scanning/walk-order.ts'
 
 const LINES_PER_SLICE = 2_000
-const DEPENDENT_TYPE = /"type":"(?:directory|hardlink)"/
+const HARD_LINK = '"type":"hardlink"'
 
 export type NumberedEntry = readonly [number: number, entry: Entry]
 
@@ -34,6 +36,10 @@ export class ManifestDiff {
     const diff = new ManifestDiff(entries, oldEntries)
     const slices = new StepSlices(LINES_PER_SLICE)
     await diff.#findCommon(slices)
+    if (diff.#isCommon.includes(1)) {
+      await diff.#unmarkParents(diff.changed(), slices)
+      await diff.#unmarkParents(diff.outdated(), slices)
+    }
     for (const [number, { path }] of diff.outdated()) {
       diff.#outdated.set(path, number)
       await slices.maybeYield()
@@ -60,17 +66,58 @@ export class ManifestDiff {
 
   async #findCommon(slices: StepSlices): Promise<void> {
     const { entries, oldEntries } = this
-    const [lines, oldLines] = [entries.lines(), oldEntries.lines()]
-    let [line, oldLine] = [lines.next().value, oldLines.next().value]
-    for (let [number, oldNumber] = [0, 0]; line !== undefined && oldLine !== undefined;) {
-      if (line === oldLine && !DEPENDENT_TYPE.test(line))
+    const shared = new Set(entries.blocks).intersection(new Set(oldEntries.blocks))
+    const lines = unsharedLines(entries, shared, this.#isCommon)
+    const oldLines = unsharedLines(oldEntries, shared, this.#isOldCommon)
+    let [next, oldNext] = [lines.next().value, oldLines.next().value]
+    while (next !== undefined && oldNext !== undefined) {
+      const [[number, line], [oldNumber, oldLine]] = [next, oldNext]
+      if (line === oldLine && !line.includes(HARD_LINK))
         this.#isCommon[number] = this.#isOldCommon[oldNumber] = 1
       const order = line === oldLine ? 0 : walkOrder(entries.at(number), oldEntries.at(oldNumber))
-      if (order <= 0) [line, number] = [lines.next().value, number + 1]
-      if (order >= 0) [oldLine, oldNumber] = [oldLines.next().value, oldNumber + 1]
+      if (order <= 0) next = lines.next().value
+      if (order >= 0) oldNext = oldLines.next().value
       if (number % LINES_PER_SLICE === 0) await slices.maybeYield(LINES_PER_SLICE)
     }
   }
+
+  /** Counts the directories above these entries as changed. */
+  async #unmarkParents(changed: Iterable<NumberedEntry>, slices: StepSlices): Promise<void> {
+    /** Neither this path nor any directory above it is marked. */
+    let last = ''
+    for (const [, { path }] of changed) {
+      let { parent } = splitPath(path)
+      for (
+        ;
+        parent !== '' && !`${last}/`.startsWith(`${parent}/`);
+        { parent } = splitPath(parent)
+      ) {
+        const [number, oldNumber] = [this.entries.indexOf(parent), this.oldEntries.indexOf(parent)]
+        if (number !== undefined) this.#isCommon[number] = 0
+        if (oldNumber !== undefined) this.#isOldCommon[oldNumber] = 0
+      }
+      last = path
+      await slices.maybeYield()
+    }
+  }
+}
+
+/** Marks the entries of the shared blocks, and returns the other lines with their numbers. */
+function unsharedLines(
+  entries: EntryList,
+  shared: ReadonlySet<Block>,
+  marks: Uint8Array,
+): Iterator<readonly [number, string], undefined> {
+  const unshared: (readonly [first: number, block: Block])[] = []
+  let first = 0
+  for (const block of entries.blocks) {
+    if (shared.has(block)) marks.fill(1, first, first + block.length)
+    else unshared.push([first, block])
+    first += block.length
+  }
+  return Iterator.from(unshared).flatMap(([start, block]) =>
+    linesIn(block).map((line, index) => [start + index, line] as const),
+  )
 }
 
 /** @yields the entries whose mark is 0 */
@@ -79,8 +126,7 @@ function* unmarked(entries: EntryList, marks: Uint8Array): Generator<NumberedEnt
     yield [number, defined(entries.at(number), 'an entry')]
 }
 
-/** A walk lists the contents of a directory before its next sibling. */
 function walkOrder(...entries: readonly [Entry | undefined, Entry | undefined]): number {
-  const [a = '', b = ''] = entries.map((entry) => entry?.path.replaceAll('/', '\0'))
+  const [a = '', b = ''] = entries.map((entry) => entry && orderKey(entry.path))
   return Number(a > b) - Number(a < b)
 }

@@ -55,8 +55,8 @@ export class OutgoingVolume implements AsyncDisposable {
   readonly #scanner: VolumeScanner
   readonly #spoolDirectory: string
   readonly #reserve: DiskReserve
-  /** The keys of the chunks that the destination asked for and did not get. */
-  #omitted = new PackedMap<true>()
+  /** The file of each chunk that the destination asked for and did not get, by key. */
+  #omitted = new PackedMap<string>()
   readonly #spoolOffsets = new PackedMap<number>()
   #spool: FileHandle | undefined
   #spoolBytes = 0
@@ -122,7 +122,11 @@ export class OutgoingVolume implements AsyncDisposable {
       onChange: this.#setAside.bind(this),
       maybeClone: clones?.maybeAdd.bind(clones),
     }
-    this.#listing = await scanner.scan(setsAside ? { ...options, ...keeping } : options)
+    this.#listing = await scanner.scan({
+      ...options,
+      ...(setsAside && keeping),
+      followsCheck: mayReuse,
+    })
   }
 
   /** Call after the pause. */
@@ -138,8 +142,8 @@ export class OutgoingVolume implements AsyncDisposable {
   }
 
   /** The fingerprint of the last scan. */
-  get fingerprint(): string {
-    return this.#scanner.summary?.fingerprint ?? this.#listing.entries.fingerprint
+  async fingerprint(): Promise<string> {
+    return this.#scanner.summary?.fingerprint ?? (await this.#listing.entries.fingerprint())
   }
 
   /** Saves the last scan, and offers its manifest. @throws RESOURCE_EXHAUSTED */
@@ -169,7 +173,7 @@ export class OutgoingVolume implements AsyncDisposable {
       if (keyOf(chunk) === key) {
         keys.push(key)
         end += length
-      } else this.#omitted.set(key, true)
+      } else this.#omitted.set(key, entry.path)
       await slices.maybeYield(length)
     }
     return end === 0 ? undefined : memoryLayer(keys.join(''), bytes.subarray(0, end))
@@ -191,7 +195,7 @@ export class OutgoingVolume implements AsyncDisposable {
     if (bytes.length > MANIFEST_BYTES_MAX)
       throw new SwarmError('RESOURCE_EXHAUSTED', `volume ${name} is too large to be copied`)
     this.manifest = await layerOfBytes(bytes)
-    const summary = summaryOf(this.#listing, { labels, manifest: this.manifest.indexDigest })
+    const summary = await summaryOf(this.#listing, { labels, manifest: this.manifest.indexDigest })
     this.#scanner.summarise(summary)
     return summary
   }

@@ -6,7 +6,7 @@ import type { FileHandle } from 'node:fs/promises'
 import { ignoreErrno } from '../../base/errors.ts'
 import { bytesAboveReserve } from '../../host/disk-space.ts'
 import { openUnlinkedFile } from '../../host/files/unlinked-file.ts'
-import type { ClonedFile } from '../../volumes/scanning/volume-scanner.ts'
+import type { ClonedFile } from '../../volumes/scanning/file-reading.ts'
 import { CLONE_HEADROOM, descriptorPath, maybeClone } from '../../volumes/shared-extents.ts'
 
 /** Reading a smaller file is about as fast as cloning it. */

@@ -30,6 +30,10 @@ interface LinkOptions {
   readonly onBytes: (bytes: number) => void
 }
 
+export interface HeldManifest extends Manifest {
+  readonly layer: ChunkSource
+}
+
 export class SourceLink {
   readonly #components: ExchangeComponents
   readonly #options: LinkOptions
@@ -42,12 +46,19 @@ export class SourceLink {
   }
 
   /**
-   * Chunks that one of the `similar` manifests has are not downloaded.
+   * Chunks that one of the `held` manifests has are not downloaded. The newest comes first.
    * @throws UNAVAILABLE, STORAGE_FULL, INVALID_ARGUMENT, ABORTED
    */
-  async manifest(digest: Digest, similar: ChunkSource[], signal: AbortSignal): Promise<Manifest> {
+  async manifest(
+    digest: Digest,
+    held: readonly HeldManifest[],
+    signal: AbortSignal,
+  ): Promise<Manifest> {
+    const similar = held.map(({ layer }) => layer)
+    const decode = (layer: ChunkSource): Promise<Manifest> =>
+      decodeManifest(contentOf(layer), held[0]?.entries)
     const known = similar.find(({ indexDigest }) => indexDigest === digest)
-    if (known !== undefined) return await decodeManifest(contentOf(known))
+    if (known !== undefined) return await decode(known)
     const { directory, reserve } = this.#options
     const decoded: Promise<Manifest>[] = []
     const ensure = async (): Promise<void> => {
@@ -55,7 +66,7 @@ export class SourceLink {
       assert(layer !== undefined, 'the exchange has the layer that it is completing')
       if (layer.indexDigest !== digest || tarSizeBytes(layer.index) > MANIFEST_BYTES_MAX)
         throw new SwarmError('RESOURCE_EXHAUSTED', 'the source sent more than was asked for')
-      decoded.push(decodeManifest(contentOf(layer)))
+      decoded.push(decode(layer))
       // The exchange would take an invalid manifest for a damaged download, and fetch it again.
       await decoded.at(-1)?.catch(ignoreCode('INVALID_ARGUMENT'))
     }

@@ -5,7 +5,7 @@ import type { Volume } from '../../store/specs/local-volume.ts'
 import { encodeManifest } from '../../volumes/scanning/manifest.ts'
 import type { EntryList } from '../../volumes/scanning/entry-list.ts'
 import type { VolumeSummary } from '../../volumes/scanning/scan-file.ts'
-import type { Listing, ScanOptions, VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
+import type { CheckOptions, Listing, VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
 import { layerOfBytes } from './memory-layer.ts'
 
 interface Known {
@@ -14,29 +14,34 @@ interface Known {
   readonly manifest: Digest
 }
 
-export function summaryOf(
+export async function summaryOf(
   { entries, skippedFiles }: Listing,
   { labels, manifest }: Known,
-): VolumeSummary {
+): Promise<VolumeSummary> {
   return {
     manifest,
     labels: JSON.stringify({ labels }),
-    fingerprint: entries.fingerprint,
+    fingerprint: await entries.fingerprint(),
     sizeBytes: entries.dataBytes,
     skippedFiles,
   }
 }
 
-/** Scans a volume and builds its manifest. The caller saves the scan. */
+/** Builds a volume's manifest, after {@link currentSummary}. The caller saves the scan. */
 export async function scanAndSummarise(
   scanner: VolumeScanner,
   { labels }: Volume,
   signal: AbortSignal,
 ): Promise<{ entries: EntryList; layer: ChunkSource; summary: VolumeSummary }> {
-  const listing = await scanner.scan({ signal })
+  const before = scanner.summary
+  const listing = await scanner.scan({ signal, followsCheck: true })
   const { entries } = listing
   const layer = await layerOfBytes(encodeManifest({ labels, entries }))
-  const summary = summaryOf(listing, { labels, manifest: layer.indexDigest })
+  const manifest = layer.indexDigest
+  const summary =
+    before?.manifest === manifest
+      ? { ...before, skippedFiles: listing.skippedFiles }
+      : await summaryOf(listing, { labels, manifest })
   scanner.summarise(summary)
   return { entries, layer, summary }
 }
@@ -45,10 +50,10 @@ export async function scanAndSummarise(
 export async function currentSummary(
   scanner: VolumeScanner,
   { labels }: Pick<Volume, 'labels'>,
-  options: ScanOptions,
+  options: CheckOptions,
 ): Promise<VolumeSummary | undefined> {
   const { summary } = scanner
   const isCurrent =
-    summary?.labels === JSON.stringify({ labels }) && (await scanner.isUnchanged(options))
+    (await scanner.isUnchanged(options)) && summary?.labels === JSON.stringify({ labels })
   return isCurrent ? summary : undefined
 }

@@ -70,21 +70,28 @@ export interface InspectOptions {
   readonly readsContent?: boolean
 }
 
+interface ListOptions extends InspectOptions {
+  readonly filter?: ((names: readonly string[]) => readonly string[]) | undefined
+}
+
 /**
  * A `catch` handler that ignores a file that has vanished. readlink(2) fails with EINVAL if the
  * file is no longer a link.
  */
 export const ignoreVanished = ignoreErrno('ENOENT', 'EINVAL')
 
-/** @yields every entry of the directory, sorted by name */
+/** @yields every entry of the directory that `filter` keeps, sorted by name */
 export async function* listFiles(
   directory: Directory,
-  options: InspectOptions = {},
+  { filter, ...options }: ListOptions = {},
 ): AsyncGenerator<readonly FileInfo[]> {
-  const names = await fileJobs(directory)?.listNames(directory.descriptor, 0, Buffer.alloc(0))
-  if (names !== undefined && names.length > 0) yield* inspectList(directory, names, options)
-  else
-    yield* inspectFiles(directory, (await directory.names().catch(ignoreVanished)) ?? [], options)
+  const list = await fileJobs(directory)?.listNames(directory.descriptor, 0, Buffer.alloc(0))
+  const isListed = list !== undefined && list.length > 0
+  if (isListed && filter === undefined) return yield* inspectList(directory, list, options)
+  const names = isListed
+    ? list.toString('latin1', 0, list.length - 1).split('\0')
+    : ((await directory.names().catch(ignoreVanished)) ?? [])
+  yield* inspectFiles(directory, filter?.(names) ?? names, options)
 }
 
 /** Yields the files in the order of `names`, which may include `.`. */

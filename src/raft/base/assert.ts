@@ -14,7 +14,7 @@ export function assert(condition: unknown, message: string): asserts condition {
 }
 
 /** Returns the element at `index`, asserting that it exists. */
-export function at<T>(list: readonly T[], index: number): T {
+export function at<T>(list: ArrayLike<T>, index: number): T {
   const value = list[index]
   if (value !== undefined) return value
   throw new AssertionError(`index ${index} is out of range for length ${list.length}`)

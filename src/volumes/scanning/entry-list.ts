@@ -2,14 +2,15 @@
  * The entries of a manifest, held as its text in blocks. The first blocks also keep their objects,
  * so that a small volume is fast. The others are compressed, and then a small file takes about 30
  * bytes, a tenth of what its objects would. Their entries are parsed each time, so read them in
- * order, and do not compare them by identity.
+ * order, and do not compare them by identity. Two versions of a volume share their equal blocks.
  */
 import { createHash } from 'node:crypto'
 import { constants, zstdCompressSync, zstdDecompressSync } from 'node:zlib'
 import { at } from '../../base/assert.ts'
-import { PackedMap } from '../../base/packed-map.ts'
 import { StepSlices } from '../../base/time-slices.ts'
+import { lastAtMost, prefixSums } from '../../image/chunks/offsets.ts'
 import type { Entry } from './entry.ts'
+import { countLeading, orderKey } from './walk-order.ts'
 
 /** A block ends with the line that reaches this length. */
 const BLOCK_LENGTH = 64 << 10
@@ -17,84 +18,101 @@ const BLOCK_LENGTH = 64 << 10
 const COMPRESSED_BYTES_MAX = 1 << 20
 const KEPT_BYTES_MAX = 5 << 20
 const FAST = { params: { [constants.ZSTD_c_compressionLevel]: 1 } }
-const ENTRIES_PER_SLICE = 1_000
+const BYTES_PER_SLICE = 512 << 10
+/** The end of a line, after its metadata. A string cannot contain an unescaped quote. */
+const AFTER_METADATA = /,"xattrs":[^\n]*\n/g
 
 /** An entry, or its line. */
 type Item = Entry | string
 
-interface Block {
-  readonly firstEntry: number
-  /** The position and length of the uncompressed lines. */
-  readonly offset: number
+/** Text, which is compressed if `stored` is shorter than `sizeBytes`. */
+export interface StoredText {
   readonly sizeBytes: number
-  /** The text, which is compressed if this is shorter than `sizeBytes`. */
   readonly stored: Buffer
-  readonly entries: readonly Entry[] | undefined
 }
 
-/** Computes a digest of the files' names, owners, modes, sizes and times. */
-export class Fingerprint {
-  readonly #hash = createHash('sha256')
-  #text = ''
+export interface Block extends StoredText {
+  readonly length: number
+  /** The total size of the files. */
+  readonly dataBytes: number
+  readonly firstPath: string
+  readonly last: Pick<Entry, 'path' | 'type'>
+  readonly hasHardLinks: boolean
+  readonly entries?: readonly Entry[] | undefined
+}
 
-  /** Returns the metadata as JSON. Stored fingerprints depend on the order of the fields. */
-  add({ path, type, mode, uid, gid, modifiedNs, sizeBytes, linkPath }: Entry): string {
-    const json = JSON.stringify({ path, type, mode, uid, gid, modifiedNs, sizeBytes, linkPath })
-    this.#text += json
-    if (this.#text.length >= BLOCK_LENGTH) {
-      this.#hash.update(this.#text)
-      this.#text = ''
-    }
-    return json
-  }
-
-  finish(): string {
-    return this.#hash.update(this.#text).digest('base64')
-  }
+/** Returns the start of an entry's line. Stored fingerprints depend on the order of the fields. */
+export function metadataJson(entry: Entry): string {
+  const { path, type, mode, uid, gid, modifiedNs, sizeBytes, linkPath } = entry
+  return JSON.stringify({ path, type, mode, uid, gid, modifiedNs, sizeBytes, linkPath })
 }
 
 export class EntryListBuilder {
   readonly #blocks: Block[] = []
-  readonly #fingerprint = new Fingerprint()
   /** The entries that are not in a block yet, and their lines. */
   #entries: Entry[] = []
   #text = ''
   #length = 0
-  #dataBytes = 0
+  #builtBytes = 0
+  #cutBlocks = 0
 
   get length(): number {
     return this.#length
   }
 
+  /** Whether a walk could list this path next, because it sorts last and its parent is listed. */
+  canContinueWith(path: string): boolean {
+    const last = this.#entries.at(-1) ?? this.#blocks.at(-1)?.last
+    if (last === undefined) return path === '.'
+    const prefix = path.slice(0, path.lastIndexOf('/') + 1)
+    const isInside = (last.type === 'directory' ? `${last.path}/` : last.path).startsWith(prefix)
+    return prefix !== '' && isInside && orderKey(path) > orderKey(last.path)
+  }
+
   add(entry: Entry): void {
-    const metadata = this.#fingerprint.add(entry).slice(0, -1)
+    const metadata = metadataJson(entry).slice(0, -1)
     const xattrs = entry.xattrs.length === 0 ? '[]' : JSON.stringify(entry.xattrs)
     // Keys are base64, so they need no escaping.
     const segments = entry.segments.map(({ index, keys }) => `{"index":${index},"keys":"${keys}"}`)
     this.#text += `${metadata},"xattrs":${xattrs},"segments":[${segments.join()}]}\n`
     this.#entries.push(entry)
     this.#length += 1
-    this.#dataBytes = Math.min(this.#dataBytes + entry.sizeBytes, Number.MAX_SAFE_INTEGER)
     if (this.#text.length >= BLOCK_LENGTH) this.#endBlock()
   }
 
+  addBlock(block: Block): void {
+    this.#endBlock()
+    this.#blocks.push(block)
+    this.#length += block.length
+  }
+
+  /** Ends the current block, and returns the blocks since the last call. */
+  cut(): readonly Block[] {
+    this.#endBlock()
+    const blocks = this.#blocks.slice(this.#cutBlocks)
+    this.#cutBlocks = this.#blocks.length
+    return blocks
+  }
+
   finish(): EntryList {
-    if (this.#text !== '') this.#endBlock()
-    const fingerprint = this.#fingerprint.finish()
-    const totals = { length: this.#length, dataBytes: this.#dataBytes, fingerprint }
-    return new EntryList(this.#blocks, totals)
+    this.#endBlock()
+    return new EntryList(this.#blocks)
   }
 
   #endBlock(): void {
+    const entries = this.#entries
+    if (entries.length === 0) return
     const bytes = Buffer.from(this.#text)
-    const offset = endOf(this.#blocks)
-    const isKept = offset + bytes.length <= KEPT_BYTES_MAX || bytes.length > COMPRESSED_BYTES_MAX
+    this.#builtBytes += bytes.length
+    const isKept = this.#builtBytes <= KEPT_BYTES_MAX || bytes.length > COMPRESSED_BYTES_MAX
+    const { path, type } = at(entries, entries.length - 1)
     this.#blocks.push({
-      firstEntry: this.#length - this.#entries.length,
-      offset,
-      sizeBytes: bytes.length,
-      stored: isKept ? bytes : compress(bytes),
-      entries: isKept ? this.#entries : undefined,
+      ...(isKept ? { sizeBytes: bytes.length, stored: bytes, entries } : compress(bytes)),
+      length: entries.length,
+      dataBytes: totalBytes(entries),
+      firstPath: at(entries, 0).path,
+      last: { path, type },
+      hasHardLinks: entries.some((entry) => entry.type === 'hardlink'),
     })
     this.#entries = []
     this.#text = ''
@@ -102,112 +120,143 @@ export class EntryListBuilder {
 }
 
 export class EntryList implements Iterable<Entry> {
+  readonly blocks: readonly Block[]
   readonly length: number
+  /** The size of all lines. */
+  readonly textBytes: number
   /** The total size of the files. */
   readonly dataBytes: number
-  readonly fingerprint: string
-  readonly #blocks: readonly Block[]
-  #lastBlock: { readonly block: Block; readonly items: readonly Item[] } | undefined
+  /** The number of each block's first entry, and the position of its first line. */
+  readonly #firstEntries: Float64Array
+  readonly #offsets: Float64Array
+  #fingerprint: Promise<string> | undefined
+  #lastBlock: { readonly number: number; readonly items: readonly Item[] } | undefined
   /** The entry of a large file is asked for once for each segment. */
   #lastEntry: { readonly index: number; readonly entry: Entry } | undefined
 
-  constructor(
-    blocks: readonly Block[],
-    totals: Pick<EntryList, 'length' | 'dataBytes' | 'fingerprint'>,
-  ) {
-    this.#blocks = blocks
-    this.length = totals.length
-    this.dataBytes = totals.dataBytes
-    this.fingerprint = totals.fingerprint
-  }
-
-  /** The size of all lines. */
-  get textBytes(): number {
-    return endOf(this.#blocks)
+  constructor(blocks: readonly Block[]) {
+    this.blocks = blocks
+    this.#firstEntries = prefixSums(blocks.map(({ length }) => length))
+    this.#offsets = prefixSums(blocks.map(({ sizeBytes }) => sizeBytes))
+    this.length = at(this.#firstEntries, blocks.length)
+    this.textBytes = at(this.#offsets, blocks.length)
+    this.dataBytes = totalBytes(blocks.map(({ dataBytes }) => ({ sizeBytes: dataBytes })))
   }
 
   /** Returns a byte range of the lines. */
   text(start: number, end: number): Buffer {
-    const overlapping = this.#blocks.filter(
-      ({ offset, sizeBytes }) => offset < end && offset + sizeBytes > start,
-    )
-    return Buffer.concat(
-      overlapping.map((block) =>
-        textOf(block).subarray(Math.max(0, start - block.offset), end - block.offset),
-      ),
-    )
+    const [first, last] = [lastAtMost(this.#offsets, start), lastAtMost(this.#offsets, end - 1)]
+    const text = Buffer.concat(this.blocks.slice(first, last + 1).map((block) => textOf(block)))
+    const offset = at(this.#offsets, first)
+    return text.subarray(Math.max(0, start - offset), Math.max(0, end - offset))
   }
 
   at(index: number): Entry | undefined {
     if (index >= this.length) return undefined
     if (this.#lastEntry?.index === index) return this.#lastEntry.entry
-    const item = this.#lastBlock?.items[index - this.#lastBlock.block.firstEntry]
-    this.#lastEntry = { index, entry: toEntry(item ?? this.#loadItem(index)) }
-    return this.#lastEntry.entry
+    const number = lastAtMost(this.#firstEntries, index)
+    if (this.#lastBlock?.number !== number)
+      this.#lastBlock = { number, items: itemsOf(at(this.blocks, number)) }
+    const entry = toEntry(at(this.#lastBlock.items, index - at(this.#firstEntries, number)))
+    this.#lastEntry = { index, entry }
+    return entry
+  }
+
+  /** Returns the number of the entry that has this path, if the list is in the order of a walk. */
+  indexOf(path: string): number | undefined {
+    const key = orderKey(path)
+    const number = this.#blockWith(key)
+    const first = at(this.#firstEntries, number)
+    const precedes = (offset: number): boolean =>
+      orderKey(this.at(first + offset)?.path ?? '') < key
+    const index = first + countLeading(this.blocks[number]?.length ?? 0, precedes)
+    return this.at(index)?.path === path ? index : undefined
   }
 
   *[Symbol.iterator](): Generator<Entry> {
-    for (const block of this.#blocks) for (const item of itemsOf(block)) yield toEntry(item)
+    for (const block of this.blocks) yield* entriesIn(block)
   }
 
-  /** @yields the text of each entry */
-  *lines(): Generator<string, undefined> {
-    for (const block of this.#blocks) yield* linesIn(block)
-  }
-
-  equals(other: EntryList): boolean {
-    return (
-      this.length === other.length &&
-      this.#blocks.every(({ stored }, index) => other.#blocks[index]?.stored.equals(stored))
-    )
-  }
-
-  /** Returns a function that finds a regular file by its path. */
-  async indexFiles(): Promise<(path: string) => Entry | undefined> {
-    const positions = new PackedMap<number>()
-    const slices = new StepSlices(ENTRIES_PER_SLICE)
-    let index = 0
-    for (const { path, type } of this) {
-      if (type === 'file') positions.set(path, index)
-      index += 1
-      await slices.maybeYield()
+  /** Returns a list in which some files, by path, have other segments. */
+  async withSegments(byPath: ReadonlyMap<string, Entry['segments']>): Promise<EntryList> {
+    const numbers = byPath.keys().map((path) => this.#blockWith(orderKey(path)))
+    const changed = new Set(numbers)
+    const builder = new EntryListBuilder()
+    const slices = new StepSlices(BYTES_PER_SLICE)
+    for (const [number, block] of this.blocks.entries()) {
+      if (!changed.has(number)) {
+        builder.addBlock(block)
+        continue
+      }
+      for (const entry of entriesIn(block))
+        builder.add({ ...entry, segments: byPath.get(entry.path) ?? entry.segments })
+      await slices.maybeYield(block.sizeBytes)
     }
-    return (path) => {
-      const position = positions.get(path)
-      return position === undefined ? undefined : this.at(position)
-    }
+    return builder.finish()
   }
 
-  #loadItem(index: number): Item {
-    const number = this.#blocks.findLastIndex(({ firstEntry }) => firstEntry <= index)
-    const block = at(this.#blocks, number)
-    this.#lastBlock = { block, items: itemsOf(block) }
-    return at(this.#lastBlock.items, index - block.firstEntry)
+  async equals(other: EntryList): Promise<boolean> {
+    if (this.textBytes !== other.textBytes) return false
+    const slices = new StepSlices(BYTES_PER_SLICE)
+    for (const [number, block] of this.blocks.entries()) {
+      const offset = at(this.#offsets, number)
+      const otherNumber = lastAtMost(other.#offsets, offset)
+      if (other.blocks[otherNumber] === block && other.#offsets[otherNumber] === offset) continue
+      if (!textOf(block).equals(other.text(offset, offset + block.sizeBytes))) return false
+      await slices.maybeYield(block.sizeBytes)
+    }
+    return true
+  }
+
+  /** Computes a digest of the files' names, owners, modes, sizes and times. */
+  fingerprint(): Promise<string> {
+    return (this.#fingerprint ??= this.#hashMetadata())
+  }
+
+  async #hashMetadata(): Promise<string> {
+    const hash = createHash('sha256')
+    const slices = new StepSlices(BYTES_PER_SLICE)
+    for (const block of this.blocks) {
+      hash.update(textOf(block).toString('latin1').replaceAll(AFTER_METADATA, '}'), 'latin1')
+      await slices.maybeYield(block.sizeBytes)
+    }
+    return hash.digest('base64')
+  }
+
+  #blockWith(key: string): number {
+    const { blocks } = this
+    return countLeading(blocks.length, (number) => orderKey(at(blocks, number).last.path) < key)
   }
 }
 
-export const NO_ENTRIES: EntryList = new EntryListBuilder().finish()
+export const NO_ENTRIES: EntryList = new EntryList([])
 
-function endOf(blocks: readonly Block[]): number {
-  const last = blocks.at(-1)
-  return last === undefined ? 0 : last.offset + last.sizeBytes
+export function totalBytes(entries: readonly Pick<Entry, 'sizeBytes'>[]): number {
+  const sum = entries.reduce((bytes, { sizeBytes }) => bytes + sizeBytes, 0)
+  return Math.min(sum, Number.MAX_SAFE_INTEGER)
 }
 
-function compress(bytes: Buffer): Buffer {
+export function compress(bytes: Buffer): StoredText {
   const compressed = zstdCompressSync(bytes, FAST)
   // The result is copied, because it is a view of a larger buffer.
-  return compressed.length < bytes.length ? Buffer.from(new Uint8Array(compressed).buffer) : bytes
+  const isSmaller = compressed.length < bytes.length
+  const stored = isSmaller ? Buffer.from(new Uint8Array(compressed).buffer) : bytes
+  return { sizeBytes: bytes.length, stored }
 }
 
-function textOf({ stored, sizeBytes }: Block): Buffer {
+export function textOf({ stored, sizeBytes }: StoredText): Buffer {
   if (stored.length === sizeBytes) return stored
   return zstdDecompressSync(stored, { chunkSize: sizeBytes + constants.Z_MIN_CHUNK })
 }
 
-function linesIn(block: Block): readonly string[] {
+export function linesIn(block: Block): readonly string[] {
   return textOf(block)
     .toString('utf8', 0, block.sizeBytes - 1)
     .split('\n')
+}
+
+function entriesIn(block: Block): readonly Entry[] {
+  return itemsOf(block).map((item) => toEntry(item))
 }
 
 function itemsOf(block: Block): readonly Item[] {

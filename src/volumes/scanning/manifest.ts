@@ -4,14 +4,15 @@
  * only the parts of a manifest that differ from the destination's own.
  *
  * The sender is not trusted. A manifest that {@link decodeManifest} accepts is a proper tree: paths
- * are unique and below directories of the same manifest, and hard links refer to its own files.
+ * are in the order of a walk and below its own directories, and hard links refer to its own files.
  */
 import * as z from 'zod'
+import { at } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { PackedMap } from '../../base/packed-map.ts'
 import { StepSlices } from '../../base/time-slices.ts'
 import { fromByteString } from '../../host/files/rooted-files.ts'
-import { EntryListBuilder, type EntryList } from './entry-list.ts'
+import { EntryListBuilder, NO_ENTRIES, linesIn, type Block, type EntryList } from './entry-list.ts'
 import { entrySchema, type Entry } from './entry.ts'
 import { linesOf } from './lines.ts'
 import { KEY_LENGTH, chunksOf, segmentLength, type ByteSource } from './segments.ts'
@@ -25,6 +26,7 @@ export const DEPTH_MAX = 250
 export const ROOT_PATH = '.'
 
 const ENTRIES_PER_SLICE = 500
+const STEPS_PER_KNOWN_BLOCK = 50
 
 const compiledEntrySchema = z.compile(entrySchema)
 const headerSchema = z.object({ labels: z.record(z.string(), z.string()).optional() })
@@ -45,34 +47,72 @@ export function encodeManifest({ labels, entries }: Manifest): ByteSource {
   }
 }
 
-/** @throws INVALID_ARGUMENT */
-export async function decodeManifest(pieces: Parameters<typeof linesOf>[0]): Promise<Manifest> {
-  const slices = new StepSlices(ENTRIES_PER_SLICE)
-  const entries = new EntryListBuilder()
-  /** The type of each path so far. */
-  const types = new PackedMap<Entry['type']>()
+/**
+ * The result shares the blocks of `known` that the text contains, which saves checking their lines.
+ * @throws INVALID_ARGUMENT
+ */
+export async function decodeManifest(
+  pieces: Parameters<typeof linesOf>[0],
+  known: EntryList = NO_ENTRIES,
+): Promise<Manifest> {
+  const decoder = new EntryDecoder(known)
   let header: z.infer<typeof headerSchema> | undefined
-  const add = async (entry: Entry): Promise<void> => {
-    const problem = placeProblem(entry, types) ?? (await contentProblem(entry, slices))
-    if (problem !== undefined) throw invalidManifest(`${fromByteString(entry.path)} ${problem}`)
-    if (entries.length === ENTRIES_MAX) throw invalidManifest('too many files')
-    types.set(entry.path, entry.type)
-    entries.add(entry)
-    await slices.maybeYield()
-  }
+  let unread: readonly string[] = []
   for await (const lines of linesOf(pieces)) {
-    for (const line of lines) {
-      if (header === undefined) header = parseLine(headerSchema, line)
-      else await add(parseLine(compiledEntrySchema, line))
-    }
+    const start = header === undefined ? 1 : 0
+    header ??= parseLine(headerSchema, at(lines, 0))
+    unread = await decoder.read([...unread, ...lines.slice(start)], { isLast: false })
   }
-  if (entries.length === 0) throw invalidManifest('it has no root directory')
-  return { labels: header?.labels, entries: entries.finish() }
+  await decoder.read(unread, { isLast: true })
+  return { labels: header?.labels, entries: await decoder.finish() }
 }
 
-export function totalBytes(entries: readonly Pick<Entry, 'sizeBytes'>[]): number {
-  const sum = entries.reduce((bytes, { sizeBytes }) => bytes + sizeBytes, 0)
-  return Math.min(sum, Number.MAX_SAFE_INTEGER)
+class EntryDecoder {
+  readonly #slices = new StepSlices(ENTRIES_PER_SLICE)
+  readonly #entries = new EntryListBuilder()
+  /** The blocks that need no further checks, by their first path. */
+  readonly #known: ReadonlyMap<string, Block>
+  #hasHardLinks = false
+
+  constructor({ blocks }: EntryList) {
+    const plain = blocks.filter(({ hasHardLinks }) => !hasHardLinks)
+    this.#known = new Map(plain.map((block) => [block.firstPath, block]))
+  }
+
+  /** Returns the last lines if they may be the beginning of a known block. */
+  async read(lines: readonly string[], { isLast }: { isLast: boolean }): Promise<string[]> {
+    const entries = this.#entries
+    for (let next = 0; next < lines.length;) {
+      const entry = parseLine(compiledEntrySchema, at(lines, next))
+      const block = this.#known.get(entry.path)
+      if (block !== undefined && !isLast && next + block.length > lines.length)
+        return lines.slice(next)
+      const problem = placeProblem(entry, entries) ?? (await contentProblem(entry, this.#slices))
+      if (problem !== undefined) throw invalidEntry(entry, problem)
+      const start = next
+      const isKnown = block && linesIn(block).every((line, index) => line === lines[start + index])
+      if (isKnown === true) entries.addBlock(block)
+      else entries.add(entry)
+      if (entries.length > ENTRIES_MAX) throw invalidManifest('too many files')
+      this.#hasHardLinks ||= entry.type === 'hardlink'
+      next += isKnown === true ? block.length : 1
+      await this.#slices.maybeYield(isKnown === true ? STEPS_PER_KNOWN_BLOCK : 1)
+    }
+    return []
+  }
+
+  async finish(): Promise<EntryList> {
+    const entries = this.#entries.finish()
+    if (entries.length === 0) throw invalidManifest('it has no root directory')
+    const files = new PackedMap<true>()
+    for (const entry of this.#hasHardLinks ? entries : []) {
+      if (entry.type === 'hardlink' && !files.has(entry.linkPath))
+        throw invalidEntry(entry, 'is not a link to a file')
+      if (entry.type !== 'directory') files.set(entry.path, true)
+      await this.#slices.maybeYield()
+    }
+    return entries
+  }
 }
 
 /** Splits the path of any entry but the root. */
@@ -81,18 +121,13 @@ export function splitPath(path: string): { readonly parent: string; readonly nam
   return { parent: path.slice(0, Math.max(0, slash)), name: path.slice(slash + 1) }
 }
 
-function placeProblem(entry: Entry, earlier: PackedMap<Entry['type']>): string | undefined {
-  const { path, type, linkPath } = entry
-  if (earlier.size === 0) {
+function placeProblem({ path, type }: Entry, earlier: EntryListBuilder): string | undefined {
+  if (earlier.length === 0)
     return path === ROOT_PATH && type === 'directory' ? undefined : 'is not the root directory'
-  }
-  if (earlier.has(path)) return 'is listed twice'
   const { parent, name } = splitPath(path)
   const isDeep = path.length > 2 * DEPTH_MAX && parent.split('/').length > DEPTH_MAX
   if (['', '.', '..'].includes(name) || isDeep) return 'is not a valid path'
-  if (earlier.get(parent) !== 'directory') return 'is not in a directory'
-  const isBadLink = type === 'hardlink' && (earlier.get(linkPath) ?? 'directory') === 'directory'
-  return isBadLink ? 'is not a link to a file' : undefined
+  return earlier.canContinueWith(path) ? undefined : 'is out of order, or not in a directory'
 }
 
 async function contentProblem(entry: Entry, slices: StepSlices): Promise<string | undefined> {
@@ -119,6 +154,10 @@ function parseLine<T>(schema: z.ZodType<T>, line: string): T {
   } catch {
     throw invalidManifest('an entry is malformed')
   }
+}
+
+function invalidEntry({ path }: Entry, problem: string): SwarmError {
+  return invalidManifest(`${fromByteString(path)} ${problem}`)
 }
 
 function invalidManifest(reason: string): SwarmError {

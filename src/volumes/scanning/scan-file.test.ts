@@ -25,23 +25,23 @@ async function setUp(t: ExecutionContext): Promise<string> {
   return join(directory, 'scan')
 }
 
-const load = async (path: string): Promise<unknown> => (await loadScan(path)).files.get('1:1')
+const load = async (path: string): Promise<unknown> => (await loadScan(path, [])).files.get('1:1')
 
 test('only the changed segments are appended, and the file stays bounded', async (t) => {
   const path = await setUp(t)
   const { size } = fs.statSync(path)
-  await saveScan(path, change(await loadScan(path), 'axc'))
+  await saveScan(path, change(await loadScan(path, []), 'axc'))
   t.is(Math.round((fs.statSync(path).size - size) / 1_000), 1)
   t.deepEqual(await load(path), fileOf('axc'))
   for (let round = 0; round < 60; round++)
-    await saveScan(path, change(await loadScan(path), round % 2 === 0 ? 'def' : 'ghi'))
+    await saveScan(path, change(await loadScan(path, []), round % 2 === 0 ? 'def' : 'ghi'))
   t.true(fs.statSync(path).size < 100_000)
   t.deepEqual(await load(path), fileOf('ghi'))
 })
 
 test('two copies that save the same scan do not mix their segments', async (t) => {
   const path = await setUp(t)
-  const [first, second] = [await loadScan(path), await loadScan(path)]
+  const [first, second] = [await loadScan(path, []), await loadScan(path, [])]
   await saveScan(path, change(first, 'xbc'))
   await saveScan(path, change(second, 'aby'))
   t.deepEqual(await load(path), fileOf('aby'))
@@ -50,6 +50,6 @@ test('two copies that save the same scan do not mix their segments', async (t) =
 test('nothing is appended to an incomplete line', async (t) => {
   const path = await setUp(t)
   fs.appendFileSync(path, '["1:1",{"sta')
-  await saveScan(path, change(await loadScan(path), 'axc'))
+  await saveScan(path, change(await loadScan(path, []), 'axc'))
   t.deepEqual(await load(path), fileOf('axc'))
 })

@@ -3,7 +3,8 @@
  * volume. Both are valid only until the next boot, because a power cut can keep a write and lose
  * its timestamp. For the same reason, they are not synced.
  *
- * A scan has a line for each file. Changes are appended, and a later line replaces an earlier one.
+ * A scan has a line for each pack, and for each file outside one. Changes are appended, and a later
+ * line replaces an earlier one.
  */
 import { randomBytes } from 'node:crypto'
 import { appendFileSync, statSync, type Stats } from 'node:fs'
@@ -17,22 +18,32 @@ import { PackedMap } from '../../base/packed-map.ts'
 import { bytesAboveReserve } from '../../host/disk-space.ts'
 import { bootId } from '../../host/process-identity.ts'
 import type { Digest } from '../../image/oci/digest.ts'
+import type { StoredText } from './entry-list.ts'
 import { linesOf } from './lines.ts'
-import { ScannedFiles, type FileScan, type ScannedSegment } from './scanned-files.ts'
+import { ScannedFiles, unpack } from './scanned-files.ts'
+import type { FileScan, Pack, ScannedSegment } from './scanned-files.ts'
 import { byIndex } from './segments.ts'
-import { CHECKSUM_KEY_BYTES, type TreeProof } from './tree-checksum.ts'
+import { CHECKSUM_KEY_BYTES } from './tree-checksum.ts'
+import type { Section } from './tree-sections.ts'
 
 const PIECE_LENGTH = 64 << 10
 /** The file is rewritten if more files have changed, or their lines are longer. */
 const APPENDED = { filesMax: 10_000, lengthMax: 4 << 20 }
 /** Follows the boot ID, so that release 0.4.0 ignores a scan that it would misread. */
-const FORMAT = ' 2'
+const FORMAT = ' 3'
+const PACK_PREFIX = 'pack:'
+const BASE64_GROWTH = 4 / 3
+/** Allows for the other fields of a block, including two ordinary paths. */
+const BLOCK_JSON_BYTES = 1_024
 
 /** A number stands for the segment with that index in the file's previous line. */
 type Line = readonly [
   inode: string,
   scan: Omit<FileScan, 'segments'> & { readonly segments: readonly (ScannedSegment | number)[] },
 ]
+
+/** A pack, with base64 in place of its buffers. */
+type PackLine = readonly [name: string, pack: Pack]
 
 /** What a copy needs to know about a volume that it does not have to send or receive. */
 export interface VolumeSummary {
@@ -46,14 +57,19 @@ export interface VolumeSummary {
 }
 
 export interface StoredSummary {
-  readonly proof: TreeProof
-  readonly summary: VolumeSummary
+  /** The key of the sections' checksums, in base64. */
+  readonly key: string
+  /** The latest ctime that the last scan could trust. */
+  readonly cutoffNs: string
+  readonly sections: readonly Section[]
+  readonly summary: VolumeSummary | undefined
 }
 
 export interface StoredScan {
   /** The key of the checksums. */
   readonly key: Buffer
   readonly files: ScannedFiles
+  readonly packs: ReadonlyMap<string, Pack>
   /** Unset if the whole scan has to be written. */
   saved?: SavedScan | undefined
 }
@@ -64,16 +80,24 @@ interface SavedScan {
   readonly sizeBytes: number
   /** The stored scan of each inode that has changed since the file was written. */
   readonly outdated: Map<string, FileScan | undefined>
+  readonly packIds: ReadonlySet<string>
 }
 
 export function emptyScan(): StoredScan {
-  return { key: randomBytes(CHECKSUM_KEY_BYTES), files: new ScannedFiles() }
+  return { key: randomBytes(CHECKSUM_KEY_BYTES), files: new ScannedFiles(), packs: new Map() }
 }
 
-/** Returns an empty scan if there is no valid one. */
-export async function loadScan(path: string): Promise<StoredScan> {
+/** Loads only the packs of these sections. Returns an empty scan if there is no valid one. */
+export async function loadScan(path: string, sections: readonly Section[]): Promise<StoredScan> {
   const files = new ScannedFiles()
-  const found = await readScan(path, bootId() + FORMAT, ([inode, scan]) => {
+  const packs = new Map<string, Pack>()
+  const wanted = new Set(sections.map(({ packId }) => packId))
+  const found = await readScan(path, bootId() + FORMAT, (line) => {
+    if (isPackLine(line)) {
+      if (wanted.has(line[1].id)) packs.set(line[1].id, decodePack(line))
+      return
+    }
+    const [inode, scan] = line
     const earlier = scan.segments.some((segment) => typeof segment === 'number')
       ? byIndex(files.get(inode)?.segments)
       : undefined
@@ -82,7 +106,10 @@ export async function loadScan(path: string): Promise<StoredScan> {
     )
     files.set(inode, { ...scan, segments })
   })
-  return found === undefined ? emptyScan() : { ...found, files }
+  if (found === undefined) return emptyScan()
+  const { key, ...position } = found
+  const saved = { ...position, outdated: new Map(), packIds: new Set(packs.keys()) }
+  return { key, files, packs, saved }
 }
 
 /** Call when a file's scan, which was `old`, changes. */
@@ -97,9 +124,10 @@ export async function loadScannedStamps(path: string): Promise<PackedMap<string>
   const stamps = new PackedMap<string>()
   try {
     // A device may get another number at each boot.
-    await readScan(path, undefined, ([key, { stamp = '' }]) =>
-      stamps.set(key.replace(/^\d+:/, ''), stamp),
-    )
+    await readScan(path, undefined, (line) => {
+      for (const [key, { stamp = '' }] of isPackLine(line) ? unpack(decodePack(line)) : [line])
+        stamps.set(key.replace(/^\d+:/, ''), stamp)
+    })
     return stamps
   } catch (error) {
     // A power cut has damaged the file.
@@ -112,8 +140,8 @@ export async function loadScannedStamps(path: string): Promise<PackedMap<string>
 async function readScan(
   path: string,
   requiredHead: string | undefined,
-  onLine: (line: Line) => void,
-): Promise<Omit<StoredScan, 'files'> | undefined> {
+  onLine: (line: Line | PackLine) => void,
+): Promise<{ key: Buffer; stamp: string; sizeBytes: number } | undefined> {
   await using file = await open(path).catch(ignoreErrno('ENOENT'))
   if (file === undefined) return undefined
   const stamp = stampOf(await file.stat())
@@ -124,29 +152,29 @@ async function readScan(
     head.push(...lines.slice(0, start))
     if (requiredHead !== undefined && head[0] !== requiredHead) return undefined
     // The cast is safe because only this module writes the file.
-    for (const line of lines.slice(start)) onLine(JSON.parse(line) as Line)
-    for (const line of lines) sizeBytes += line.length + 1
+    for (const line of lines.slice(start)) onLine(JSON.parse(line) as Line | PackLine)
+    for (const line of lines) sizeBytes += Buffer.byteLength(line) + 1
   }
   if (head[1] === undefined) return undefined
-  return { key: Buffer.from(head[1], 'base64'), saved: { stamp, sizeBytes, outdated: new Map() } }
+  return { key: Buffer.from(head[1], 'base64'), stamp, sizeBytes }
 }
 
 export async function loadSummary(path: string): Promise<StoredSummary | undefined> {
   // The cast is safe because only this module writes the file.
   const stored = (await readJsonFile(summaryPath(path))) as [string, StoredSummary] | undefined
-  return stored?.[0] === bootId() ? stored[1] : undefined
+  return stored?.[0] === bootId() + FORMAT ? stored[1] : undefined
 }
 
 export async function saveScan(path: string, scan: StoredScan): Promise<void> {
   await removeSummary(path)
   if (maybeAppend(path, scan)) return
   scan.saved = undefined
-  await replace(path, encodeScan(scan), scan.files.jsonBytesMax)
+  await replace(path, encodeScan(scan), jsonBytesMax(scan))
 }
 
 /** This is synchronous, so that no other copy of the volume can save between check and write. */
 function maybeAppend(path: string, scan: StoredScan): boolean {
-  const { saved, files } = scan
+  const { saved, files, packs } = scan
   const stats = statSync(path, { throwIfNoEntry: false })
   if (stats === undefined || stampOf(stats) !== saved?.stamp) return false
   if (stats.size !== saved.sizeBytes) return false
@@ -156,15 +184,20 @@ function maybeAppend(path: string, scan: StoredScan): boolean {
     if (file !== undefined) text += `${JSON.stringify(lineOf(inode, file, old))}\n`
     if (text.length > APPENDED.lengthMax) return false
   }
-  const sizeBytes = stats.size + text.length
-  if (sizeBytes > 2 * files.jsonBytesMax + PIECE_LENGTH) return false
+  for (const pack of packs.values()) {
+    if (!saved.packIds.has(pack.id)) text += encodePack(pack)
+    if (text.length > APPENDED.lengthMax) return false
+  }
+  const sizeBytes = stats.size + Buffer.byteLength(text)
+  if (sizeBytes > 2 * jsonBytesMax(scan) + PIECE_LENGTH) return false
   try {
     appendFileSync(path, text)
   } catch (error) {
     if (isDiskFullError(error)) return false
     throw error
   }
-  scan.saved = { stamp: stampOf(statSync(path)), sizeBytes, outdated: new Map() }
+  const packIds = new Set(packs.keys())
+  scan.saved = { stamp: stampOf(statSync(path)), sizeBytes, outdated: new Map(), packIds }
   return true
 }
 
@@ -180,8 +213,38 @@ function lineOf(inode: string, file: FileScan, old: FileScan | undefined): Line 
   return [inode, { ...file, segments }]
 }
 
-/** @yields the boot ID, the key and a line for each file, in pieces */
-function* encodeScan({ key, files }: StoredScan): Generator<string> {
+function isPackLine(line: Line | PackLine): line is PackLine {
+  return line[0].startsWith(PACK_PREFIX)
+}
+
+function encodePack({ id, blocks, files }: Pack): string {
+  const pack = { id, blocks: blocks.map((block) => toBase64(block)), files: toBase64(files) }
+  return `${JSON.stringify([PACK_PREFIX + id, pack])}\n`
+}
+
+function decodePack([, { id, blocks, files }]: PackLine): Pack {
+  return { id, blocks: blocks.map((block) => fromBase64(block)), files: fromBase64(files) }
+}
+
+function toBase64(text: StoredText): object {
+  return { ...text, stored: text.stored.toString('base64') }
+}
+
+function fromBase64<T extends StoredText>(text: T): T {
+  return { ...text, stored: Buffer.from(String(text.stored), 'base64') }
+}
+
+/** A generous estimate of the size of a scan's lines. */
+function jsonBytesMax({ files, packs }: StoredScan): number {
+  let bytes = files.jsonBytesMax
+  for (const pack of packs.values())
+    for (const { stored } of [...pack.blocks, pack.files])
+      bytes += Math.ceil(stored.length * BASE64_GROWTH) + BLOCK_JSON_BYTES
+  return bytes
+}
+
+/** @yields the boot ID, the key and the lines, in pieces */
+function* encodeScan({ key, files, packs }: StoredScan): Generator<string> {
   let text = `${bootId()}${FORMAT}\n${key.toString('base64')}\n`
   for (const file of files) {
     text += `${JSON.stringify(file)}\n`
@@ -190,10 +253,11 @@ function* encodeScan({ key, files }: StoredScan): Generator<string> {
     text = ''
   }
   yield text
+  for (const pack of packs.values()) yield encodePack(pack)
 }
 
 export function saveSummary(path: string, stored: StoredSummary): Promise<void> {
-  const text = JSON.stringify([bootId(), stored])
+  const text = JSON.stringify([bootId() + FORMAT, stored])
   return replace(summaryPath(path), [text], text.length)
 }
 

@@ -1,10 +1,10 @@
 /**
- * Condenses a walk of a volume into one checksum, so that a later walk can prove that nothing has
+ * Condenses a section of a walk into one checksum, so that a later walk can prove that nothing has
  * changed without comparing the files one by one. It covers the name and metadata of every file.
  * For a file that changed after a cutoff, the ctime proves nothing (`settling.ts`), so the
  * checksum also covers its attributes and content.
  */
-import { createCipheriv, randomBytes, type CipherChaCha20Poly1305 } from 'node:crypto'
+import { createCipheriv, hash, type CipherChaCha20Poly1305 } from 'node:crypto'
 import type { FileInfo } from '../../host/files/file-inspection.ts'
 import type { IsAhead } from './settling.ts'
 import type { FileBatch } from './tree-walk.ts'
@@ -12,10 +12,13 @@ import type { FileBatch } from './tree-walk.ts'
 export const CHECKSUM_KEY_BYTES = 32
 const NONCE = Buffer.alloc(12)
 const RECORD_BYTES = 64
+const CHECKSUM_LENGTH = 22
+/** Later than any ctime. */
+const ALL_SETTLED_NS = 2n ** 100n
 
 export interface TreeProof {
-  readonly key: string
-  readonly cutoffNs: string
+  /** Unset if no file had changed after it. */
+  readonly cutoffNs?: string
   readonly checksum: string
 }
 
@@ -41,25 +44,24 @@ export class KeyedChecksum {
 export class TreeChecksum {
   readonly cutoffNs: bigint
   readonly #isAhead: IsAhead
-  readonly #key: Buffer
   // Each kind of data has its own stream, so that the result does not depend on the batches.
   readonly #records: KeyedChecksum
   readonly #names: KeyedChecksum
   readonly #contents: KeyedChecksum
   #isComplete = true
+  #hasRecentFiles = false
 
-  constructor(cutoffNs: bigint, isAhead: IsAhead, key: Buffer = randomBytes(CHECKSUM_KEY_BYTES)) {
+  constructor(cutoffNs: bigint, isAhead: IsAhead, key: Buffer) {
     this.cutoffNs = cutoffNs
     this.#isAhead = isAhead
-    this.#key = key
     this.#records = new KeyedChecksum(key)
     this.#names = new KeyedChecksum(key)
     this.#contents = new KeyedChecksum(key)
   }
 
   /** Starts a checksum that can be compared with `proof`. */
-  static like({ cutoffNs, key }: TreeProof, isAhead: IsAhead): TreeChecksum {
-    return new TreeChecksum(BigInt(cutoffNs), isAhead, Buffer.from(key, 'base64'))
+  static like(proof: TreeProof | undefined, isAhead: IsAhead, key: Buffer): TreeChecksum {
+    return new TreeChecksum(BigInt(proof?.cutoffNs ?? ALL_SETTLED_NS), isAhead, key)
   }
 
   /** Whether the file's attributes and content must have been read before it is added. */
@@ -77,6 +79,7 @@ export class TreeChecksum {
       // The checksum must differ once the clock has reached the ctime.
       if (this.#isAhead(file)) text += '\0'
       if (!this.isRecent(file)) continue
+      this.#hasRecentFiles = true
       if (file.xattrs.size > 0) text += JSON.stringify([...file.xattrs])
       if (file.content !== undefined) this.#contents.add(file.content)
       else if (file.type === 'file') this.#isComplete = false
@@ -88,10 +91,9 @@ export class TreeChecksum {
   /** Returns undefined if the content of a recent file was missing, because it is not small. */
   finish(): TreeProof | undefined {
     if (!this.#isComplete) return undefined
-    const checksum = [this.#records, this.#names, this.#contents]
-      .map((sum) => sum.finish())
-      .join('')
-    return { key: this.#key.toString('base64'), cutoffNs: String(this.cutoffNs), checksum }
+    const sums = [this.#records, this.#names, this.#contents].map((sum) => sum.finish())
+    const checksum = hash('sha256', sums.join(''), 'base64').slice(0, CHECKSUM_LENGTH)
+    return this.#hasRecentFiles ? { cutoffNs: String(this.cutoffNs), checksum } : { checksum }
   }
 }
 
@@ -105,4 +107,5 @@ function writeRecord(records: DataView, offset: number, file: FileInfo): void {
   records.setUint32(offset + 48, file.mode)
   records.setUint32(offset + 52, file.uid)
   records.setUint32(offset + 56, file.gid)
+  records.setUint32(offset + 60, file.nlink)
 }

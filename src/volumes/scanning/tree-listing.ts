@@ -1,12 +1,15 @@
 /** Lists the files of a volume as the entries of a manifest. */
+import { createHash } from 'node:crypto'
 import { PackedMap } from '../../base/packed-map.ts'
 import { SELINUX_LABEL } from '../../formats/tar/file-metadata.ts'
 import type { FileInfo } from '../../host/files/file-inspection.ts'
 import { fromByteString } from '../../host/files/rooted-files.ts'
-import { Fingerprint } from './entry-list.ts'
+import { metadataJson } from './entry-list.ts'
 import type { Entry } from './entry.ts'
 import type { Segment } from './segments.ts'
 import { walkTree, type FileBatch, type WalkOptions } from './tree-walk.ts'
+
+const HASHED_LENGTH = 64 << 10
 
 export interface TreeCounts {
   /** Number of device files. They would give the destination's containers access to its devices. */
@@ -53,11 +56,19 @@ export async function listTree(root: string, options: ListOptions = {}): Promise
   return counts
 }
 
-/** Returns the fingerprint of a tree, without reading its files. */
+/** Returns the fingerprint that the tree's `EntryList` would have, without reading its files. */
 export async function treeFingerprint(root: string): Promise<string> {
-  const fingerprint = new Fingerprint()
-  await listTree(root, { onEntry: (entry) => void fingerprint.add(entry) })
-  return fingerprint.finish()
+  const hash = createHash('sha256')
+  let text = ''
+  await listTree(root, {
+    onEntry(entry) {
+      text += metadataJson(entry)
+      if (text.length < HASHED_LENGTH) return
+      hash.update(text)
+      text = ''
+    },
+  })
+  return hash.update(text).digest('base64')
 }
 
 export function inodeKey({ dev, ino }: FileInfo): string {

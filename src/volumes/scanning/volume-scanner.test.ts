@@ -52,14 +52,14 @@ test('manifests and fingerprints have the order and the fields of release 0.3.0'
     String(encodeManifest({ entries: file }).subarray(0, 1_000)),
     `{}\n{${metadata},"xattrs":[],"segments":[{"index":0,"keys":"vFHp5l154ckLpUSrLq4QRAAD"}]}\n`,
   )
-  t.is(file.fingerprint, hash('sha256', `{${metadata}}`, 'base64'))
+  t.is(await file.fingerprint(), hash('sha256', `{${metadata}}`, 'base64'))
 })
 
 test('a manifest of many blocks has the text, chunks and entries that it would have in one', async (t) => {
   const metadata = { mode: 1, uid: 2, gid: 3, modifiedNs: '4', sizeBytes: 0, linkPath: '' }
   const entries = Array.from({ length: 4_000 }, (_, number): Entry => {
     const [path, type] =
-      number === 0 ? ['.', 'directory' as const] : [`./\u00E9${number}`, 'file' as const]
+      number === 0 ? ['.', 'directory' as const] : [`./\u00E9${10_000 + number}`, 'file' as const]
     const xattrs: Entry['xattrs'] = number === 1_000 ? [['user.large', 'A'.repeat(5 << 20)]] : []
     return { path, type, ...metadata, xattrs, segments: [] }
   })
@@ -78,13 +78,12 @@ test('a manifest of many blocks has the text, chunks and entries that it would h
   }
   t.true(keys.length > 20 * KEY_LENGTH)
   t.is(await splitIntoChunks(encoded), keys)
-  const findFile = await manifest.entries.indexFiles()
   for (const number of [3_999, 1, 1_001, 1_000, 999]) {
     t.deepEqual(manifest.entries.at(number), entries[number])
-    t.is(findFile(`./\u00E9${number}`)?.path, entries[number]?.path)
+    t.is(manifest.entries.indexOf(`./\u00E9${10_000 + number}`), number)
   }
   t.is(manifest.entries.at(4_000), undefined)
-  t.is(findFile('.'), undefined)
+  for (const path of ['./a', './\u00FF']) t.is(manifest.entries.indexOf(path), undefined)
 })
 
 test('a volume counts as unchanged only if a scan would find the same', async (t) => {
@@ -173,7 +172,7 @@ test.serial('a walk stops at the first failure, and leaves no directory open', a
   const root = makeTree(t)
   let visits = 0
   const walk = walkTree(root, {
-    select: (files) => Promise.resolve(files),
+    select: ({ files }) => Promise.resolve(files),
     visit() {
       if (++visits === 2) throw new Error('failed')
     },

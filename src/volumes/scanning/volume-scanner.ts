@@ -1,120 +1,100 @@
 /**
  * Finds the chunks of a volume's files, and reads as little as it can when it is asked again.
  *
- * A file is skipped if its stamp (ctime, mtime and size) is unchanged, and had settled when it was
- * last read (`settling.ts`).
- *
- * Other files are read again. A keyed checksum, which is much faster than chunking and SHA-256,
- * then picks the segments that changed. The key and the checksums never leave the node.
- *
- * A scan also yields one checksum of the whole tree, by the same rules (`tree-checksum.ts`).
- * Checking it is much faster than another scan.
+ * A section of the tree is skipped if its checksum is unchanged (`tree-sections.ts`). In the other
+ * sections, a file is skipped if its stamp (ctime, mtime and size) is unchanged, and had settled
+ * when it was last read (`settling.ts`). Other files are read again (`file-reading.ts`).
  */
-import type { FileHandle } from 'node:fs/promises'
+import { randomBytes } from 'node:crypto'
+import { defined } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
-import { Lazy } from '../../base/lazy.ts'
+import { isSwarmError } from '../../base/errors.ts'
+import type { PackedMap } from '../../base/packed-map.ts'
 import { StepSlices } from '../../base/time-slices.ts'
-import { CHUNK_BYTES } from '../../image/chunks/chunker.ts'
 import { SMALL_FILE_BYTES, type FileInfo } from '../../host/files/file-inspection.ts'
-import { openFile } from '../../host/files/rooted-files.ts'
-import { nextDataOffset } from '../../host/system-calls.ts'
-import { EntryListBuilder, type EntryList } from './entry-list.ts'
-import type { Entry } from './entry.ts'
-import { emptyScan, loadScan, loadSummary, noteChange, saveScan, saveSummary } from './scan-file.ts'
-import type { StoredScan, VolumeSummary } from './scan-file.ts'
-import { ScannedFiles, type FileScan, type ScannedSegment } from './scanned-files.ts'
-import { SEGMENT_BYTES, byIndex, chunksOf, keyOf, readAt, segmentLength } from './segments.ts'
-import { splitIntoChunks, type Segment } from './segments.ts'
+import type { EntryList } from './entry-list.ts'
+import { readLargeFile, readSegments, readSmallFile } from './file-reading.ts'
+import type { ClonedFile, ReadingOptions, ReadingPass } from './file-reading.ts'
+import { ListingBuilder } from './listing-builder.ts'
+import { loadScan, loadSummary, noteChange, saveScan, saveSummary } from './scan-file.ts'
+import type { StoredScan, StoredSummary, VolumeSummary } from './scan-file.ts'
+import { unpack, type FileScan, type ScannedSegment } from './scanned-files.ts'
+import { SEGMENT_BYTES, byIndex, chunksOf, type Segment } from './segments.ts'
 import { NO_CUTOFF_NS, Settling, aheadOf, markedStamp } from './settling.ts'
-import { toNanoseconds, tracksWrites } from './settling.ts'
-import { KeyedChecksum, TreeChecksum, type TreeProof } from './tree-checksum.ts'
+import { toNanoseconds, tracksWrites, type IsAhead } from './settling.ts'
+import { CHECKSUM_KEY_BYTES, TreeChecksum } from './tree-checksum.ts'
 import { inodeKey, listTree } from './tree-listing.ts'
 import type { ListOptions, Segments, TreeCounts } from './tree-listing.ts'
-import { walkTree, type FileBatch } from './tree-walk.ts'
+import { checkSections, rangesOf, type Section } from './tree-sections.ts'
+import type { FileBatch } from './tree-walk.ts'
 
 const FILES_PER_SLICE = 2_000
-const BLOCK_BYTES = 512
+/** Longer sections cost more to scan and store again, and shorter ones lengthen the summary. */
+const SECTION_FILES = 256
 
 export interface Listing extends Readonly<TreeCounts> {
   readonly entries: EntryList
 }
 
-/** An open file of the volume, or its clone. */
-export interface ClonedFile {
-  readonly path: string
-  readonly file: FileInfo
-  readonly handle: FileHandle
-}
-
-export interface ScanOptions extends Pick<ListOptions, 'onEntry'> {
-  readonly signal: AbortSignal
+export interface CheckOptions {
+  readonly signal?: AbortSignal | undefined
   /** Set while containers are paused. The scan then does not wait for the disk to be flushed. */
   readonly isUrgent?: boolean
-  readonly onRead?: (bytes: number) => void
-  /** Receives each segment that changed. The bytes are valid until the result settles. */
-  readonly onChange?: (
-    bytes: Buffer,
-    segment: Segment,
-    before: Segment | undefined,
-    inode: string,
-  ) => Promise<void>
-  /**
-   * Is offered each large file that may have changed. If it returns true, the file is not read, and
-   * its entry has no segments until it is passed to `readClones`.
-   */
-  readonly maybeClone?: ((original: ClonedFile) => Promise<boolean>) | undefined
 }
 
-interface ScanPaths {
+export interface ScanOptions extends ReadingOptions, Pick<CheckOptions, 'isUrgent'> {
+  /** Receives every entry, so no section is skipped. */
+  readonly onEntry?: ListOptions['onEntry']
+  /** Set if the last call of `isUnchanged` is recent enough to tell which sections have changed. */
+  readonly followsCheck?: boolean
+}
+
+interface ScannerOptions {
   readonly root: string
   readonly scanFile: string
+  readonly sectionFiles?: number
 }
 
-interface Pass extends ScanOptions {
-  readonly before: StoredScan
-  readonly settling: Settling
-  readonly buffer: Buffer
-  /** The scans of cloned files. They keep their old segments, for the comparison. */
-  readonly cloned: Set<FileScan>
+/** The ways in which a scan and the listing of installed files differ. */
+interface Update extends Pick<ListOptions, 'signal' | 'onEntry'> {
+  readonly cutoffNs: bigint
+  readonly isAhead: IsAhead
+  /** Set if the files may be read. */
+  readonly pass?: ReadingPass
+  /** Describes a file whose stamp has changed. Returns undefined if it has vanished. */
+  readonly scanFile: (
+    found: { file: FileInfo; old: FileScan | undefined; batch: FileBatch },
+    number: number,
+  ) => FileScan | Promise<FileScan | undefined> | undefined
 }
-
-interface UpdateOptions extends ListOptions, Partial<Pick<Pass, 'cloned'>> {
-  readonly checksum: TreeChecksum
-  /** The files that `select` has found to be unchanged, until they are listed. */
-  readonly unchanged?: Map<FileInfo, FileScan>
-}
-
-/** Returns undefined if the file has vanished. */
-type ScanFile = (
-  file: FileInfo,
-  before: FileScan | undefined,
-  batch: FileBatch,
-) => FileScan | Promise<FileScan | undefined> | undefined
 
 export class VolumeScanner {
   readonly #clock: Clock
-  readonly #paths: ScanPaths
+  readonly #options: ScannerOptions
+  /** The key of the sections' checksums. */
+  readonly #key: Buffer
   /** The result of the last scan. It is not loaded unless the volume has to be scanned. */
   #stored: StoredScan | undefined
-  #proof: TreeProof | undefined
+  #sections: readonly Section[]
+  /** Whether the last call of `isUnchanged` has checked the sections, and no scan has followed. */
+  #isChecked = false
   /** The latest ctime that an earlier walk could trust. */
-  #cutoffNs = NO_CUTOFF_NS
+  #cutoffNs: bigint
   #summary: VolumeSummary | undefined
   #isScanSaved = true
   #isSummarySaved = true
 
-  private constructor(clock: Clock, paths: ScanPaths) {
+  private constructor(clock: Clock, options: ScannerOptions, stored: StoredSummary | undefined) {
     this.#clock = clock
-    this.#paths = paths
+    this.#options = options
+    this.#key = stored ? Buffer.from(stored.key, 'base64') : randomBytes(CHECKSUM_KEY_BYTES)
+    this.#sections = stored?.sections ?? []
+    this.#cutoffNs = BigInt(stored?.cutoffNs ?? NO_CUTOFF_NS)
+    this.#summary = stored?.summary
   }
 
-  static async open(clock: Clock, paths: ScanPaths): Promise<VolumeScanner> {
-    const scanner = new VolumeScanner(clock, paths)
-    const stored = await loadSummary(paths.scanFile)
-    scanner.#proof = stored?.proof
-    scanner.#cutoffNs = BigInt(stored?.proof.cutoffNs ?? NO_CUTOFF_NS)
-    scanner.#summary = stored?.summary
-    return scanner
+  static async open(clock: Clock, options: ScannerOptions): Promise<VolumeScanner> {
+    return new VolumeScanner(clock, options, await loadSummary(options.scanFile))
   }
 
   /** Describes the last scan, if {@link summarise} was called after it. */
@@ -128,68 +108,30 @@ export class VolumeScanner {
   }
 
   /** Returns true only if a scan would find the same as the last one. */
-  async isUnchanged(options: Omit<ScanOptions, 'onChange'>): Promise<boolean> {
-    const proof = this.#proof
-    if (proof === undefined) return false
-    const settling = await Settling.begin(this.#clock, this.#paths.root, options)
-    const same = TreeChecksum.like(proof, settling.isAhead)
-    /** Spares the next check the files that have settled in the meantime. */
-    const next =
-      settling.cutoffNs > same.cutoffNs
-        ? new TreeChecksum(settling.cutoffNs, settling.isAhead)
-        : undefined
-    await walkTree(this.#paths.root, {
-      signal: options.signal,
-      select: (files) => settling.beforeRead(files.filter((file) => same.isRecent(file))),
-      visit(batch) {
-        same.add(batch)
-        next?.add(batch)
-      },
-    })
-    if (same.finish()?.checksum !== proof.checksum) {
-      this.#proof = undefined
-      return false
-    }
-    if (next !== undefined && settling.hasSettled) {
-      this.#proof = next.finish()
-      this.#isSummarySaved = false
-    }
-    return true
+  async isUnchanged(options: CheckOptions): Promise<boolean> {
+    this.#isChecked = false
+    if (!this.#isProven) return false
+    await this.#check(options, () => true)
+    this.#isChecked = true
+    return this.#isProven
   }
 
+  /** @throws RESOURCE_EXHAUSTED, or ABORTED if files were cloned and a directory changed */
   async scan(options: ScanOptions): Promise<Listing> {
+    if (options.onEntry !== undefined) this.#dropProofs()
+    else if (options.followsCheck !== true || !this.#isChecked) await this.#checkPacked(options)
     const pass = await this.#beginPass(options)
-    const { before, settling } = pass
-    const checksum = new TreeChecksum(
-      settling.cutoffNs > this.#cutoffNs ? settling.cutoffNs : this.#cutoffNs,
-      settling.isAhead,
-    )
-    const stampOf = (file: FileInfo): string => markedStamp(file, settling.isAhead(file))
-    const unchanged = new Map<FileInfo, FileScan>()
-    const needsReading = (file: FileInfo): boolean => {
-      if (checksum.isRecent(file)) return true
-      if (file.type !== 'file' || file.sizeBytes > SMALL_FILE_BYTES) return false
-      const old = before.files.get(inodeKey(file))
-      if (old?.stamp !== stampOf(file)) return true
-      // Only the first name of a file is looked up again, so the others would stay in the map.
-      if (file.nlink === 1) unchanged.set(file, old)
-      return false
-    }
-    return await this.#update(
-      (file, old, batch) => {
-        if (old?.stamp === stampOf(file)) return old
-        if (file.content === undefined) return readLargeFile({ file, old, batch }, pass)
-        return readSmallFile({ file, old, content: file.content }, pass)
+    const { cutoffNs, isAhead } = pass.settling
+    return await this.#update({
+      ...options,
+      pass,
+      cutoffNs: cutoffNs > this.#cutoffNs ? cutoffNs : this.#cutoffNs,
+      isAhead,
+      scanFile(found) {
+        const { content } = found.file
+        return content ? readSmallFile({ ...found, content }, pass) : readLargeFile(found, pass)
       },
-      {
-        checksum,
-        unchanged,
-        cloned: pass.cloned,
-        signal: options.signal,
-        onEntry: options.onEntry,
-        select: (files) => settling.beforeRead(files.filter((file) => needsReading(file))),
-      },
-    )
+    })
   }
 
   /** Completes the listing of an urgent scan with the files that were cloned during it. */
@@ -200,207 +142,174 @@ export class VolumeScanner {
   ): Promise<Listing> {
     if (clones.length === 0) return listing
     const pass = await this.#beginPass({ ...options, isUrgent: true })
-    const { files } = pass.before
+    const stored = await this.#load()
     const byPath = new Map<string, readonly Segment[]>()
     for (const clone of clones) {
       const inode = inodeKey(clone.file)
-      const segments = await readSegments(clone, files.get(inode), pass)
-      noteChange(pass.before, inode, files.get(inode))
-      files.set(inode, { segments })
+      const segments = await readSegments(clone, stored.files.get(inode), pass)
+      noteChange(stored, inode, stored.files.get(inode))
+      stored.files.set(inode, { segments })
       this.#isScanSaved = false
       byPath.set(clone.path, segments)
     }
-    const entries = new EntryListBuilder()
-    const slices = new StepSlices(FILES_PER_SLICE)
-    for (const entry of listing.entries) {
-      const segments = byPath.get(entry.path)
-      entries.add(segments === undefined ? entry : { ...entry, segments })
-      await slices.maybeYield()
-    }
-    return { ...listing, entries: entries.finish() }
+    return { ...listing, entries: await listing.entries.withSegments(byPath) }
   }
 
   /** Remembers the content of files that were just written, and that nothing else has open. */
   async assume(entries: EntryList): Promise<Listing> {
-    this.#stored ??= await loadScan(this.#paths.scanFile)
-    const isTracked = await tracksWrites(this.#paths.root)
-    const cutoffNs = isTracked ? toNanoseconds(this.#clock.wallMs()) : NO_CUTOFF_NS
+    await this.#checkPacked({ isUrgent: true })
+    const isTracked = await tracksWrites(this.#options.root)
     const isAhead = aheadOf(this.#clock)
-    const index = new Lazy(() => entries.indexFiles())
-    let number = 0
-    return await this.#update(
-      (file, old, { prefix }) => {
-        const [path, stamp] = [prefix + file.name, markedStamp(file, isAhead(file))]
-        if (old?.stamp === stamp) return old
-        const toScan = (entry: Entry | undefined): FileScan | undefined =>
-          entry && { ...(isTracked && { stamp }), segments: withChecksums(entry.segments, old) }
-        const expected = entries.at(number)
-        if (expected?.path === path) return toScan(expected)
-        return index.get().then((findFile) => toScan(findFile(path)))
+    return await this.#update({
+      cutoffNs: isTracked ? toNanoseconds(this.#clock.wallMs()) : NO_CUTOFF_NS,
+      isAhead,
+      scanFile({ file, old, batch }, number) {
+        const path = batch.prefix + file.name
+        const isExpected = entries.at(number)?.path === path
+        const entry = entries.at(isExpected ? number : (entries.indexOf(path) ?? Infinity))
+        if (entry?.type !== 'file') return undefined
+        const segments = withChecksums(entry.segments, old)
+        return isTracked ? { stamp: markedStamp(file, isAhead(file)), segments } : { segments }
       },
-      { checksum: new TreeChecksum(cutoffNs, isAhead), onEntry: () => void (number += 1) },
-    )
+    })
   }
 
-  /** Makes the next scan report the segments that contain these chunks as changed. */
-  async invalidate(keys: Pick<ReadonlySet<string>, 'size' | 'has'>): Promise<void> {
-    if (keys.size === 0 || this.#stored === undefined) return
-    const { files } = this.#stored
+  /** Makes the next scan report some chunks as changed. `paths` has the file of each, by key. */
+  async invalidate(paths: PackedMap<string>): Promise<void> {
+    if (paths.size === 0 || this.#stored === undefined) return
+    const { files, packs } = this.#stored
+    const ranges = defined(
+      rangesOf(this.#sections, () => true),
+      'the sections of a scan',
+    )
+    const affected = new Set(Iterator.from(paths).map(([, path]) => ranges.indexOf(path)))
+    this.#sections = this.#sections.map((section, range) => {
+      if (!affected.has(range)) return section
+      const found = packs.get(section.packId ?? '')
+      for (const [inode, scan] of found ? unpack(found) : []) files.set(inode, scan)
+      return { start: section.start }
+    })
     const slices = new StepSlices(FILES_PER_SLICE)
     for (const [inode, { segments }] of files) {
       await slices.maybeYield()
-      const kept = segments.filter((segment) => !chunksOf(segment).some(({ key }) => keys.has(key)))
-      if (kept.length === segments.length) continue
-      files.set(inode, { segments: kept })
-      this.#stored.saved = undefined
-      this.#proof = undefined
-      this.#isScanSaved = false
+      const kept = segments.filter((each) => !chunksOf(each).some(({ key }) => paths.has(key)))
+      if (kept.length < segments.length) files.set(inode, { segments: kept })
     }
+    this.#stored.saved = undefined
+    this.#isScanSaved = false
   }
 
   /** Stores the result for the next copy, unless nothing has changed. */
   async save(): Promise<void> {
-    const { scanFile } = this.#paths
-    const [stored, proof, summary] = [this.#stored, this.#proof, this.#summary]
+    const { scanFile } = this.#options
+    const [stored, sections, summary] = [this.#stored, this.#sections, this.#summary]
     if (!this.#isScanSaved && stored !== undefined) await saveScan(scanFile, stored)
-    if (!this.#isSummarySaved && proof !== undefined && summary !== undefined)
-      await saveSummary(scanFile, { proof, summary })
+    const isUseful = this.#isProven || sections.some(({ packId }) => packId !== undefined)
+    if (isUseful && !(this.#isScanSaved && this.#isSummarySaved)) {
+      const [key, cutoffNs] = [this.#key.toString('base64'), String(this.#cutoffNs)]
+      await saveSummary(scanFile, { key, cutoffNs, sections, summary })
+    }
     this.#isScanSaved = this.#isSummarySaved = true
   }
 
-  async #beginPass(options: ScanOptions): Promise<Pass> {
-    const before = (this.#stored ??= await loadScan(this.#paths.scanFile))
-    const settling = await Settling.begin(this.#clock, this.#paths.root, options)
-    const buffer = Buffer.allocUnsafeSlow(SEGMENT_BYTES)
-    return { ...options, before, settling, buffer, cloned: new Set() }
+  get #isProven(): boolean {
+    return this.#sections.length > 0 && this.#sections.every(({ proof }) => proof !== undefined)
   }
 
-  async #update(
-    scanFile: ScanFile,
-    { checksum, unchanged, cloned, ...options }: UpdateOptions,
-  ): Promise<Listing> {
-    const before = this.#stored ?? emptyScan()
-    const files = new ScannedFiles()
-    const entries = new EntryListBuilder()
-    let unprovenFiles = 0
+  async #load(): Promise<StoredScan> {
+    return (this.#stored ??= await loadScan(this.#options.scanFile, this.#sections))
+  }
+
+  async #check(options: CheckOptions, isWanted: (section: Section) => boolean): Promise<void> {
+    const [{ root }, before] = [this.#options, this.#sections]
+    const settling = await Settling.begin(this.#clock, root, options)
+    const checking = { key: this.#key, settling, signal: options.signal, isWanted }
+    this.#sections = await checkSections(root, before, checking)
+    if (this.#sections.some((section, range) => section !== before[range]))
+      this.#isSummarySaved = false
+  }
+
+  /** The other sections have to be walked anyway. */
+  #checkPacked(options: CheckOptions): Promise<void> {
+    return this.#check(options, ({ packId }) => packId !== undefined)
+  }
+
+  #dropProofs(): void {
+    this.#sections = this.#sections.map(({ start, packId }) => ({ start, packId }))
+  }
+
+  async #beginPass(options: ScanOptions): Promise<ReadingPass> {
+    const { key } = await this.#load()
+    const settling = await Settling.begin(this.#clock, this.#options.root, options)
+    const buffer = Buffer.allocUnsafeSlow(SEGMENT_BYTES)
+    return { ...options, key, settling, buffer, cloned: new Set() }
+  }
+
+  async #update(update: Update): Promise<Listing> {
+    const sections = this.#sections
+    this.#isChecked = false
+    this.#summary = undefined
+    this.#dropProofs()
+    try {
+      return await this.#walk(sections, update)
+    } catch (error) {
+      // The clones of the first attempt could belong to other files by now.
+      const mayRepeat = update.signal?.aborted !== true && (update.pass?.cloned.size ?? 0) === 0
+      if (!isSwarmError(error, 'ABORTED') || !mayRepeat) throw error
+      return await this.#walk(this.#sections, update)
+    }
+  }
+
+  async #walk(sections: readonly Section[], update: Update): Promise<Listing> {
+    const { cutoffNs, isAhead, pass, signal } = update
+    const newChecksum = (): TreeChecksum => new TreeChecksum(cutoffNs, isAhead, this.#key)
+    const rules = { newChecksum, sectionFiles: this.#options.sectionFiles ?? SECTION_FILES }
+    const builder = await ListingBuilder.create(await this.#load(), sections, rules)
+    const checksum = newChecksum()
+    const stampOf = (file: FileInfo): string => markedStamp(file, isAhead(file))
+    /** The files that `needsReading` has found to be unchanged, until they are listed. */
+    const unchanged = new Map<FileInfo, FileScan>()
+    const needsReading = (file: FileInfo): boolean => {
+      if (checksum.isRecent(file)) return true
+      if (file.type !== 'file' || file.sizeBytes > SMALL_FILE_BYTES) return false
+      const old = builder.oldScanOf(inodeKey(file))
+      if (old?.stamp !== stampOf(file)) return true
+      // Only the first name of a file is looked up again, so the others would stay in the map.
+      if (file.nlink === 1) unchanged.set(file, old)
+      return false
+    }
     const segmentsOf = (file: FileInfo, batch: FileBatch): Segments | Promise<Segments> => {
       const inode = inodeKey(file)
-      const same = unchanged?.get(file)
-      if (same !== undefined) {
-        unchanged?.delete(file)
-        files.set(inode, same)
-        return same.segments
-      }
-      const old = before.files.get(inode)
       const record = (scan: FileScan | undefined): Segments => {
-        if (scan === undefined || (scan.stamp === undefined && !checksum.isRecent(file)))
-          unprovenFiles += 1
-        if (scan === undefined) return undefined
-        if (!isSameScan(scan, old)) {
-          noteChange(before, inode, old)
-          this.#isScanSaved = false
-        }
-        files.set(inode, scan)
-        return cloned?.has(scan) === true ? [] : scan.segments
+        builder.addScan(file, inode, scan)
+        return scan !== undefined && pass?.cloned.has(scan) === true ? [] : scan?.segments
       }
-      const scan = scanFile(file, old, batch)
+      const same = unchanged.get(file)
+      if (unchanged.delete(file)) return record(same)
+      const old = builder.oldScanOf(inode)
+      if (old?.stamp === stampOf(file)) return record(old)
+      const scan = update.scanFile({ file, old, batch }, builder.length)
       return scan instanceof Promise ? scan.then(record) : record(scan)
     }
-    this.#proof = this.#summary = undefined
-    const visit = (batch: FileBatch): void => checksum.add(batch)
-    const onEntry = (entry: Entry, file: FileInfo): void => {
-      entries.add(entry)
-      options.onEntry?.(entry, file)
-    }
-    const listOptions = { ...options, readsXattrs: true, segmentsOf, visit, onEntry }
-    const counts = await listTree(this.#paths.root, listOptions)
-    this.#stored = { ...before, files }
-    this.#cutoffNs = checksum.cutoffNs
-    if (unprovenFiles === 0) this.#proof = checksum.finish()
-    return { ...counts, entries: entries.finish() }
-  }
-}
-
-/** Most files need no asynchronous work, so this returns a promise only if it has to. */
-function readSmallFile(
-  { file, old, content }: { file: FileInfo; old: FileScan | undefined; content: Buffer },
-  pass: Pass,
-): FileScan | Promise<FileScan> {
-  pass.onRead?.(content.length)
-  const toScan = (...segments: ScannedSegment[]): FileScan => pass.settling.toScan(file, segments)
-  if (content.length === 0 || isZero(content)) return toScan()
-  const before = old?.segments[0]?.index === 0 ? old.segments[0] : undefined
-  if (content.length > CHUNK_BYTES.min || pass.onChange !== undefined)
-    return scanSegment({ file, index: 0, bytes: content, before }, pass).then(toScan)
-  const keys = keyOf(content)
-  return toScan(before?.keys === keys ? before : { index: 0, keys })
-}
-
-async function readLargeFile(
-  { file, old, batch }: { file: FileInfo; old: FileScan | undefined; batch: FileBatch },
-  pass: Pass,
-): Promise<FileScan | undefined> {
-  await pass.settling.beforeRead([file])
-  const { directory } = batch
-  await using handle = await openFile({ directory, name: file.name })
-  if (handle === undefined || (await handle.stat({ bigint: true })).ino !== file.ino)
-    return undefined
-  const open = { path: batch.prefix + file.name, file, handle }
-  const isCloned = file.sizeBytes > SMALL_FILE_BYTES && (await pass.maybeClone?.(open))
-  if (isCloned !== true) return pass.settling.toScan(file, await readSegments(open, old, pass))
-  const scan = pass.settling.toScan(file, old?.segments ?? [])
-  pass.cloned.add(scan)
-  return scan
-}
-
-async function readSegments(
-  { file, handle }: ClonedFile,
-  old: FileScan | undefined,
-  pass: Pass,
-): Promise<ScannedSegment[]> {
-  const earlier = byIndex(old?.segments)
-  const segments: ScannedSegment[] = []
-  for (const index of segmentsWithData(handle, file)) {
-    pass.signal.throwIfAborted()
-    const bytes = pass.buffer.subarray(0, segmentLength(index, file.sizeBytes))
-    await readAt(handle, bytes, index * SEGMENT_BYTES)
-    pass.onRead?.(bytes.length)
-    if (isZero(bytes)) continue
-    segments.push(await scanSegment({ file, index, bytes, before: earlier.get(index) }, pass))
-  }
-  return segments
-}
-
-async function scanSegment(
-  read: { file: FileInfo; index: number; bytes: Buffer; before: ScannedSegment | undefined },
-  pass: Pass,
-): Promise<ScannedSegment> {
-  const { file, index, bytes, before } = read
-  // For a single chunk, the checksum would cost as much as the digest.
-  const checksum =
-    bytes.length > CHUNK_BYTES.min
-      ? new KeyedChecksum(pass.before.key).add(bytes).finish()
-      : undefined
-  if (checksum !== undefined && before?.checksum === checksum) return before
-  const keys = await splitIntoChunks(bytes)
-  if (checksum === undefined && before?.keys === keys) return before
-  const segment = { index, keys, ...(checksum !== undefined && { checksum }) }
-  await pass.onChange?.(bytes, segment, before, inodeKey(file))
-  return segment
-}
-
-/** @yields the index of each segment that is not a hole */
-function* segmentsWithData(
-  file: FileHandle,
-  { sizeBytes: size, blocks }: FileInfo,
-): Generator<number> {
-  const isSparse = blocks * BLOCK_BYTES < size
-  for (let offset = 0; offset < size;) {
-    if (isSparse) offset = nextDataOffset(file.fd, offset) ?? Infinity
-    if (offset >= size) return
-    const index = Math.floor(offset / SEGMENT_BYTES)
-    yield index
-    offset = (index + 1) * SEGMENT_BYTES
+    const counts = await listTree(this.#options.root, {
+      signal,
+      ranges: builder.ranges,
+      readsXattrs: true,
+      select: pass && (({ files }) => pass.settling.beforeRead(files.filter(needsReading))),
+      visit: (batch) => builder.addBatch(batch),
+      segmentsOf,
+      onEntry(entry, file) {
+        builder.addEntry(entry)
+        update.onEntry?.(entry, file)
+      },
+    })
+    const built = builder.finish()
+    this.#stored = built.stored
+    this.#sections = built.sections
+    this.#cutoffNs = cutoffNs
+    this.#isScanSaved &&= !builder.hasChanges
+    this.#isSummarySaved = false
+    return { ...counts, entries: built.entries }
   }
 }
 
@@ -410,13 +319,4 @@ function withChecksums(segments: readonly Segment[], old: FileScan | undefined):
     const before = earlier.get(segment.index)
     return before?.keys === segment.keys ? before : segment
   })
-}
-
-function isZero(bytes: Buffer): boolean {
-  return bytes[0] === 0 && bytes.subarray(1).equals(bytes.subarray(0, -1))
-}
-
-function isSameScan({ stamp, segments }: FileScan, other: FileScan | undefined): boolean {
-  if (other === undefined || other.stamp !== stamp) return false
-  return segments.every((segment, position) => segment === other.segments[position])
 }
