@@ -304,7 +304,7 @@ test('system df shows the build cache, and builder prune removes the least recen
   }
   t.is(await cache(), '')
   for (const name of ['first', 'second', 'first']) await build(name)
-  t.regex(await dockerOk(node, 'system', 'df'), /Build Cache +7 +0 +1\d\.\d+MB/)
+  t.regex(await dockerOk(node, 'system', 'df'), /Build Cache +6 +0 +1\d\.\d+MB/)
 
   t.regex(await dockerOk(node, 'builder', 'prune', '-f', '--filter', 'until=1h'), /: 0B/)
   t.regex(await dockerOk(node, 'builder', 'prune', '-f', '--keep-storage', '8MB'), /: 4\.\d+MB/)

@@ -222,8 +222,8 @@ export class Build {
       dockerfile: join(workDirectory, 'Dockerfile'),
       imageId: join(workDirectory, 'image-id'),
     }
-    const { text, origins, args } = rewritten
-    const planned = rewritten.files.mounts
+    const { text, origins } = rewritten
+    const { mounts: planned, processes } = rewritten.files
     await writeFile(files.dockerfile, text)
     await writeGenerated(files.generated, rewritten.files)
     this.usedCacheMounts ||= text.includes('type=cache')
@@ -233,10 +233,11 @@ export class Build {
     }
     const security = await securityOptions(confinement, workDirectory)
     const log = new BuildLog({ plan, origins, bases, onOutput, onCacheHit })
+    const { proxies } = plan
     try {
-      await buildah.run(buildArguments(this.#request, args, files, security), {
+      await buildah.run(buildArguments(this.#request, plan.unusedArgs, files, security), {
         signal,
-        hooks: new StepHooks({ planned, directories: files, proxies: plan.proxies, signal }),
+        hooks: new StepHooks({ planned, processes, directories: files, proxies, signal }),
         onLine: (line) => log.write(line),
         fileBytesMax: await guard.availableBytes(),
       })

@@ -35,6 +35,7 @@ const NO_DATE = '1970-01-01T00:00:00Z'
  * Returns the config of a base image in a form that Buildah accepts. Its cache needs a dated
  * history entry for each layer, which the image format does not require. The settings are left
  * out, or Buildah would run ONBUILD a second time and discard what steps write to a VOLUME.
+ * A numeric user and group save it three lookups in each RUN step, each in a process of its own.
  */
 export function configForBuildah(bytes: Uint8Array): Uint8Array {
   const config = decode(bytes)
@@ -44,7 +45,7 @@ export function configForBuildah(bytes: Uint8Array): Uint8Array {
   const steps = fits ? recorded : layers.map((): HistoryStep => ({}))
   const created = config.created ?? NO_DATE
   const history = steps.map((step) => ({ created, ...step }))
-  return encodeJson({ ...config, config: {}, container_config: undefined, history })
+  return encodeJson({ ...config, config: { User: '0:0' }, container_config: undefined, history })
 }
 
 /** Returns the config of the finished image, with the settings and the history of the plan. */

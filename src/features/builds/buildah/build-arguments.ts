@@ -1,7 +1,6 @@
 /** Converts the options of a build to the command line of `buildah build`. */
 import { join } from 'node:path'
 import { clampLimits, readHostLimits, type HostLimits } from '../../../runtime/oci/host-limits.ts'
-import type { Variables } from '../dockerfile/variables.ts'
 import type { BuildOptions, RunSettings } from '../interfaces.ts'
 import { buildCgroup } from './cgroup.ts'
 
@@ -17,7 +16,7 @@ export interface BuildFiles {
 
 export function buildArguments(
   { usesCache, run }: BuildOptions,
-  args: Variables,
+  unusedArgs: readonly string[],
   files: BuildFiles,
   securityOptions: readonly string[],
 ): string[] {
@@ -38,7 +37,8 @@ export function buildArguments(
     `--runtime-flag=root=${join(files.directory, 'run', 'state', 'runtime')}`,
     `--cgroup-parent=${buildCgroup(files.directory)}`,
     ...(usesCache ? [] : ['--no-cache']),
-    ...[...args].map(([name, value]) => `--build-arg=${name}=${value}`),
+    // Buildah warns about these.
+    ...unusedArgs.map((name) => `--build-arg=${name}=`),
     ...runArguments(run),
     ...securityOptions.map((option) => `--security-opt=${option}`),
     `--file=${files.dockerfile}`,

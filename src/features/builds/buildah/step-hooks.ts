@@ -1,20 +1,23 @@
 /**
- * Puts the mounts of a RUN step in place, and removes their mount points afterwards.
+ * Puts the process and the mounts of a RUN step in place, and removes the mount points afterwards.
  *
  * After a step, Buildah deletes the target of each mount, with whatever the image had there, but
  * leaves the parent directories that were created for it. A Dockerfile cannot prevent both, so
  * Buildah is given placeholders, and the real targets go into the OCI spec that it has written.
- * So do the proxy settings, which must not be recorded in the cache.
+ * So do the user, the working directory and the environment. That includes the proxy settings,
+ * which must not be recorded in the cache.
  */
 import { existsSync } from 'node:fs'
-import { chmod, mkdir, readFile, rmdir, unlink, writeFile } from 'node:fs/promises'
+import { chmod, lchown, mkdir, readFile, rmdir, unlink, writeFile } from 'node:fs/promises'
 import { join, posix } from 'node:path'
-import { SwarmError, ignoreErrno } from '../../../base/errors.ts'
-import { parsePasswd } from '../../../formats/user-database.ts'
-import { findInRoot, ignoreUnresolved, readTextInRoot } from '../../../host/files/rooted-files.ts'
+import { assert } from '../../../base/assert.ts'
+import { SwarmError, ignoreErrno, isSwarmError } from '../../../base/errors.ts'
+import { findInRoot, ignoreUnresolved } from '../../../host/files/rooted-files.ts'
 import { runTool } from '../../../host/run-command.ts'
+import { readUserFiles, resolveUser } from '../../../runtime/shared/user.ts'
 import { findFile, removeExcluded } from '../build-context.ts'
-import type { NamedDirectory, PlannedMount } from '../dockerfile/step-files.ts'
+import type { NamedDirectory, PlannedMount, PlannedProcess } from '../dockerfile/step-files.ts'
+import { splitAssignment } from '../dockerfile/variables.ts'
 import type { RuntimeCall, RuntimeHooks } from './runtime-hooks.ts'
 
 /** Copying a large context on an SD card takes minutes. */
@@ -32,14 +35,23 @@ interface SpecMount {
   readonly options?: readonly string[]
 }
 
+interface SpecProcess {
+  readonly args: readonly string[]
+  readonly env: readonly string[]
+  readonly cwd: string
+  readonly user: object
+  readonly capabilities: { readonly bounding: readonly string[] }
+}
+
 interface Spec {
-  readonly process: { readonly env: string[]; readonly user: { readonly uid: number } }
+  readonly process: SpecProcess
   readonly root: { readonly path: string }
   readonly mounts: readonly SpecMount[]
 }
 
 interface HookOptions {
   readonly planned: ReadonlyMap<string, PlannedMount>
+  readonly processes: ReadonlyMap<string, PlannedProcess>
   readonly directories: Readonly<Record<NamedDirectory, string>>
   readonly proxies: readonly string[]
   readonly signal: AbortSignal
@@ -54,7 +66,7 @@ export class StepHooks implements RuntimeHooks {
     this.#options = options
   }
 
-  /** @throws RUNTIME_FAILED if the source of a mount does not exist */
+  /** @throws RUNTIME_FAILED if the user or the source of a mount does not exist */
   async beforeCreate(call: RuntimeCall): Promise<void> {
     const spec = await readSpec(call)
     const { planned } = this.#options
@@ -73,9 +85,14 @@ export class StepHooks implements RuntimeHooks {
     }
     mounts.sort((a, b) => withParents(a.destination).length - withParents(b.destination).length)
     const image = { directory: call.root + spec.root.path }
-    if (await lacksHome(spec, image.directory)) spec.process.env.push('HOME=/')
-    spec.process.env.push(...this.#options.proxies)
-    await writeFile(join(call.bundle, 'config.json'), JSON.stringify({ ...spec, mounts }))
+    const process = await this.#prepareProcess(spec.process, image.directory).catch(
+      (cause: unknown) => {
+        throw isSwarmError(cause)
+          ? new SwarmError('RUNTIME_FAILED', cause.message, { cause })
+          : cause
+      },
+    )
+    await writeFile(join(call.bundle, 'config.json'), JSON.stringify({ ...spec, process, mounts }))
     const missing: string[] = []
     for (const path of new Set(mounts.flatMap(({ destination }) => withParents(destination)))) {
       if ((await findFile(image, path)) === undefined) missing.push(path)
@@ -96,6 +113,27 @@ export class StepHooks implements RuntimeHooks {
       if (found.stats.isDirectory()) await rmdir(address).catch(ignoreErrno('ENOTEMPTY'))
       else if (found.stats.size === 0) await unlink(address)
     }
+  }
+
+  /** Returns the step's process. Like BuildKit, creates its working directory if it is missing. */
+  async #prepareProcess(given: SpecProcess, root: string): Promise<SpecProcess> {
+    const planned = this.#options.processes.get(given.args[0] ?? '')
+    assert(planned !== undefined, 'every RUN step has been planned')
+    const { args, variables, directory: cwd } = planned
+    const query = { ...(await readUserFiles(root)), user: planned.user, groups: [] }
+    const { home, ...user } = resolveUser(query)
+    await using _ = await findInRoot(root, `${cwd}/.`, {
+      followsLast: true,
+      async onCreate({ directory, name }) {
+        await directory.chmod(name, 0o755)
+        await lchown(directory.at(name), user.uid, user.gid)
+      },
+    })
+    const assignments = [...given.env, `HOME=${home}`, ...variables, ...this.#options.proxies]
+    const env = [...new Map(assignments.map((text) => [splitAssignment(text)[0], text])).values()]
+    const { bounding } = given.capabilities
+    const capabilities = user.uid === 0 ? given.capabilities : { bounding }
+    return { ...given, args, env, cwd, user: { ...given.user, ...user }, capabilities }
   }
 
   async #replace(mount: SpecMount, { root, bundle }: RuntimeCall): Promise<SpecMount> {
@@ -138,13 +176,6 @@ async function skipStep(spec: Spec, { bundle }: RuntimeCall): Promise<void> {
 
 async function readSpec({ bundle }: RuntimeCall): Promise<Spec> {
   return JSON.parse(await readFile(join(bundle, 'config.json'), 'utf8')) as Spec
-}
-
-/** Unlike runc, Debian 12's crun sets no HOME for a user that the image does not list. */
-async function lacksHome({ process: { env, user } }: Spec, root: string): Promise<boolean> {
-  if (user.uid === 0 || env.some((entry) => entry.startsWith('HOME='))) return false
-  const users = parsePasswd(await readTextInRoot(root, '/etc/passwd'))
-  return users.every(({ uid }) => uid !== user.uid)
 }
 
 /** Returns `/a` and `/a/b` for `/a/b`. */

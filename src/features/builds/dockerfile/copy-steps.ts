@@ -121,8 +121,7 @@ async function filteredCommand(
   const { source, patterns } = exclusion
   if (patterns.length === 0 || REMOTE.test(source)) return undefined
   const from = inputs[0]?.source
-  if (from !== undefined)
-    return `COPY --from=${files.filter(files.nameOf(from), ['USER 0', 'WORKDIR /'], exclusion)}`
+  if (from !== undefined) return `COPY --from=${files.filter(files.nameOf(from), [], exclusion)}`
   if ((await files.context.match(`${source}/*`)).length === 0) return undefined
   const isPattern = /[*?[]/.test(source)
   const matches = keyword === 'ADD' && isPattern ? await files.context.match(source) : []

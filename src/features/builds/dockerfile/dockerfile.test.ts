@@ -152,17 +152,17 @@ test('Buildah gets only the steps that change files, and the image gets the sett
     SHELL ["bash", "-c"]
     ENTRYPOINT serve
     HEALTHCHECK --start-interval=1s CMD true`)
-  t.deepEqual(linesOf(await rewrite(planned)).slice(2), [
+  const rewritten = await rewrite(planned)
+  t.deepEqual(linesOf(rewritten).slice(2), [
     'FROM stage-0 AS stage-1',
     'COPY --from=generated --chown=app ["empty","/app/new/"]',
-    'ENV GOPATH=/go V=new',
-    'USER app',
-    'WORKDIR /app/new',
     'RUN ["make"]',
-    'WORKDIR /',
     'COPY --from=context --chown=0:0 ["/file","/app/new/"]',
     'LABEL settings=KEY',
   ])
+  const [process] = rewritten.files.processes.values()
+  t.like(process, { args: ['make'], user: 'app', directory: '/app/new' })
+  t.regex(process?.variables.join() ?? '', /^GOPATH=\/go,PATH=[^,]+,V=new$/)
   const settings = planned.stages[1]?.state.settings
   t.is(settings?.Env?.at(-1), 'V=old')
   t.deepEqual(settings?.Volumes, { '/data': {} })
@@ -209,7 +209,10 @@ test("a step's text changes only with the arguments and mounted files that it de
     const after = (await rewrite(plan(text, args), fileHash)).text.split('\n')
     return linesOf({ text: after.filter((line) => !before.includes(line)).join('\n') })
   }
-  t.deepEqual(await changed({ V: '1' }, ''), ['ENV V=1'])
+  t.deepEqual(await changed({ V: '1' }, ''), [
+    'RUN --mount=type=tmpfs,target=/.mount-KEY ["a"]',
+    'RUN --mount=type=cache,id=KEY,target=/.mount-KEY ["/bin/sh","-c","b"]',
+  ])
   t.deepEqual(await changed({ OTHER: '1' }, 'edited'), [
     'RUN --mount=type=tmpfs,target=/.mount-KEY ["a"]',
   ])
@@ -233,7 +236,8 @@ test('a long instruction is wrapped, because Buildah ignores the rest of the fil
   const command = 'echo \\\\ # \u{1F600} x'.repeat(10_000)
   const { text } = await rewrite(plan(`FROM a\nRUN ${command}`))
   t.true(text.split('\n').every((line) => line.length < 10_000))
-  t.true(parseDockerfile(text).instructions[1]?.rest === JSON.stringify(['/bin/sh', '-c', command]))
+  const rest = withoutCacheKeys(parseDockerfile(text).instructions[1]?.rest ?? '')
+  t.true(rest === JSON.stringify(['/bin/sh', '-c', command]))
 })
 
 test("a mount's target uses the working directory and the environment of the base image", async (t) => {
@@ -251,11 +255,9 @@ test('the value of an argument cannot become an instruction or a path on the nod
     rewrite(plan(`FROM a\nARG V\n${step}`, { V: '../a\nFROM b' }))
   t.deepEqual(linesOf(await withValue('RUN --mount=type=cache,id=$V,target=/$V ["a"]')), [
     'FROM A AS stage-0',
-    'ARG SKEIN_NEWLINE',
-    'ENV V="../a${SKEIN_NEWLINE}FROM b"',
     'RUN --mount=type=cache,id=KEY,target=/.mount-KEY ["a"]',
   ])
-  await t.throwsAsync(withValue('USER $V\nRUN a'), { message: /contains a line break/ })
+  t.is(linesOf(await withValue('USER $V\nRUN a')).length, 2)
   await t.throwsAsync(withValue('COPY --chown=$V a b'), { message: /line 3: .* contains a space/ })
 })
 
@@ -278,10 +280,9 @@ test("progress and errors show the user's steps, whatever a RUN step prints", as
     onOutput,
     onCacheHit() {},
   })
-  const [from, env, run] = linesOf(rewritten).map((line, index) => `STEP ${index + 1}/4: ${line}`)
-  const printed = ['STEP 1/4: FROM x', 'STEP 4/9: RUN x']
-  for (const line of [from, env, `--> Using cache ${'0'.repeat(64)}`, run, ...printed])
-    log.write(`${line}\n`)
+  const [from, run] = linesOf(rewritten).map((line, index) => `STEP ${index + 1}/3: ${line}`)
+  const printed = ['STEP 1/3: FROM x', 'STEP 4/9: RUN x']
+  for (const line of [from, run, ...printed]) log.write(`${line}\n`)
   t.deepEqual(output, [
     'STEP 1/5: FROM a',
     'STEP 2/5: ARG V=1',

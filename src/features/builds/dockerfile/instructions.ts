@@ -83,7 +83,7 @@ export function parseTrigger(text: string, line: number): Instruction {
 
 /** Splits an instruction into lines that Buildah can read. @throws INVALID_ARGUMENT */
 export function wrapLine(text: string, line: number): string {
-  if (text.includes('\n')) throw dockerfileError(line, 'USER or WORKDIR contains a line break')
+  if (text.includes('\n')) throw dockerfileError(line, 'a value contains a line break')
   const wrapped = text.replaceAll(LONG_LINE, '$&\\\n')
   if (wrapped.split('\n').every((part) => Buffer.byteLength(part) < LINE_BYTES_MAX)) return wrapped
   throw dockerfileError(line, 'a line is longer than the limit of 64 KiB')

@@ -1,20 +1,15 @@
 /**
  * Writes the Dockerfile that Buildah runs. It has only the stages that the build needs, and only
- * the steps that change files, with their variables expanded. Each RUN is preceded by the ENV, USER
- * and WORKDIR that it needs. Those do not reach the image, whose settings come from the plan.
+ * the steps that change files, with their variables expanded. It has no ENV, USER or WORKDIR,
+ * because Buildah would commit an image for each. The image's settings come from the plan.
  */
 import { setImmediate } from 'node:timers/promises'
 import { cacheKey } from './cache-keys.ts'
 import { downloads, rewriteCopy, rewriteWorkdir } from './copy-steps.ts'
 import { wrapLine } from './instructions.ts'
 import { rewriteRun } from './run-steps.ts'
-import { initialState, workingDirectoryOf } from './stage-state.ts'
 import type { BuildPlan, Stage, Step } from './stages.ts'
 import type { StepFiles } from './step-files.ts'
-import { quoteWord, type Variables } from './variables.ts'
-
-/** A Dockerfile cannot spell a line break in a value, so Buildah gets one as this argument. */
-const NEWLINE = 'SKEIN_NEWLINE'
 
 /**
  * For each instruction after FROM, the index of the user's step that it belongs to. The stages are
@@ -26,16 +21,7 @@ export interface Rewritten {
   readonly text: string
   readonly origins: Origins
   readonly files: StepFiles
-  /** The build arguments for Buildah. They include the unused ones, for it to warn about. */
-  readonly args: Variables
   readonly hasDownloads: boolean
-}
-
-/** The settings that Buildah has been given. */
-interface Process {
-  readonly variables: Variables
-  readonly user: string
-  readonly directory: string
 }
 
 /** `buildId` differs for every build. @throws INVALID_ARGUMENT */
@@ -52,15 +38,12 @@ class Rewriter {
   readonly #files: StepFiles
   readonly #buildId: string
   readonly #lines: string[] = []
-  readonly #args: Map<string, string>
-  readonly #processes = new Map<Stage, Process>()
   #hasDownloads = false
 
   constructor(plan: BuildPlan, files: StepFiles, buildId: string) {
     this.#plan = plan
     this.#files = files
     this.#buildId = buildId
-    this.#args = new Map(plan.unusedArgs.map((name) => [name, '']))
   }
 
   async rewrite(): Promise<Rewritten> {
@@ -74,7 +57,7 @@ class Rewriter {
       origins.set(stage, steps)
     }
     const text = `${this.#lines.join('\n')}\n`
-    return { text, origins, files: this.#files, args: this.#args, hasDownloads: this.#hasDownloads }
+    return { text, origins, files: this.#files, hasDownloads: this.#hasDownloads }
   }
 
   async #writeStage(stage: Stage): Promise<number[]> {
@@ -84,7 +67,7 @@ class Rewriter {
     for (const [index, step] of stage.steps.entries()) {
       // A step may need no I/O, and there can be thousands of them.
       await setImmediate()
-      for (const text of await this.#rewriteStep(stage, step)) {
+      for (const text of await this.#rewriteStep(step)) {
         this.#lines.push(wrapLine(text, step.instruction.line))
         origins.push(index)
       }
@@ -99,47 +82,12 @@ class Rewriter {
     return origins
   }
 
-  async #rewriteStep(stage: Stage, step: Step): Promise<string[]> {
-    const { instruction, scope, settings } = step
-    if (instruction.keyword === 'RUN') {
-      const [user, directory] = [settings.User ?? '', workingDirectoryOf(settings)]
-      const run = await rewriteRun(step, this.#files, () => this.#stageKey())
-      return [...this.#switchTo(stage, { variables: scope.variables, user, directory }), run]
-    }
-    if (!['ADD', 'COPY', 'WORKDIR'].includes(instruction.keyword)) return []
+  async #rewriteStep(step: Step): Promise<string[]> {
+    const { keyword } = step.instruction
+    if (keyword === 'RUN') return [await rewriteRun(step, this.#files, () => this.#stageKey())]
+    if (keyword === 'WORKDIR') return rewriteWorkdir(step, this.#files)
     this.#hasDownloads ||= downloads(step)
-    const isWorkdir = instruction.keyword === 'WORKDIR'
-    const copies = isWorkdir
-      ? rewriteWorkdir(step, this.#files)
-      : await rewriteCopy(step, this.#files)
-    // Every step of Buildah would bring back a working directory that a RUN step has deleted.
-    return copies.length === 0 ? [] : [...this.#switchTo(stage, { directory: '/' }), ...copies]
-  }
-
-  /** Returns the instructions that change Buildah's settings. */
-  #switchTo(stage: Stage, changes: Partial<Process>): string[] {
-    const before = this.#processOf(stage)
-    const after = { ...before, ...changes }
-    this.#processes.set(stage, after)
-    const env = [...after.variables]
-      .filter(([name, value]) => before.variables.get(name) !== value)
-      .map((assignment) => assignment.map(quoteWord).join('='))
-      .join(' ')
-    if (env.includes('\n')) this.#args.set(NEWLINE, '\n')
-    return [
-      ...(env.includes('\n') ? [`ARG ${NEWLINE}`] : []),
-      ...(env === '' ? [] : [`ENV ${env.replaceAll('\n', `\${${NEWLINE}}`)}`]),
-      ...(after.user === before.user ? [] : [`USER ${quoteWord(after.user || '0')}`]),
-      ...(after.directory === before.directory ? [] : [`WORKDIR ${quoteWord(after.directory)}`]),
-    ]
-  }
-
-  #processOf(stage: Stage): Process {
-    const known = this.#processes.get(stage)
-    if (known !== undefined) return known
-    if (stage.base.type === 'stage') return this.#processOf(stage.base.stage)
-    // Buildah's copy of a base image has no settings.
-    return { variables: initialState({}).variables, user: '', directory: '/' }
+    return keyword === 'ADD' || keyword === 'COPY' ? await rewriteCopy(step, this.#files) : []
   }
 
   /** The files of a stage are not known yet, so the key covers all that can affect them. */

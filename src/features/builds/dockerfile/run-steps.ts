@@ -1,7 +1,10 @@
-/** Rewrites RUN in the JSON form, which can hold here-documents, with placeholders for mounts. */
+/**
+ * Rewrites RUN in the JSON form, which can hold here-documents, with placeholders for mounts and a
+ * key for the settings of its process.
+ */
 import { parseJsonArray } from '../../../image/archives/config-changes.ts'
 import { contentOf, dockerfileError, withHereDocuments } from './instructions.ts'
-import { inShell } from './stage-state.ts'
+import { formatEnvironment, inShell, workingDirectoryOf } from './stage-state.ts'
 import type { Step } from './stages.ts'
 import type { StepFiles } from './step-files.ts'
 
@@ -14,7 +17,7 @@ export async function rewriteRun(
   files: StepFiles,
   stageKey: () => Promise<unknown>,
 ): Promise<string> {
-  const { instruction, settings } = step
+  const { instruction, scope, settings } = step
   const flags = instruction.flags.filter((flag) => !/^--(?:mount=|network=default$)/.test(flag))
   flags.push(...(await mountFlags(step, files, stageKey)))
   const [document] = instruction.hereDocuments
@@ -26,7 +29,12 @@ export async function rewriteRun(
     const bind = { directory: 'generated', path } as const
     flags.push(files.placeholder(['type=tmpfs'], { target: script, isWritable: false, bind }))
   }
-  const command = parseJsonArray(instruction.rest) ?? inShell(script, settings)
+  const command = files.command({
+    args: parseJsonArray(instruction.rest) ?? inShell(script, settings),
+    variables: formatEnvironment(scope.variables),
+    user: settings.User ?? '',
+    directory: workingDirectoryOf(settings),
+  })
   return ['RUN', ...flags, JSON.stringify(command)].join(' ')
 }
 

@@ -146,6 +146,6 @@ function environmentOf({ Env }: ImageSettings): Map<string, string> {
   return new Map((Env ?? []).map(splitAssignment).map(([name, value = '']) => [name, value]))
 }
 
-function formatEnvironment(variables: Variables): string[] {
+export function formatEnvironment(variables: Variables): string[] {
   return [...variables].map(([name, value]) => `${name}=${value}`)
 }

@@ -35,6 +35,15 @@ export interface PlannedMount {
   readonly exclusion?: Exclusion
 }
 
+/** The process of a RUN step, which replaces Buildah's when the step starts. */
+export interface PlannedProcess {
+  readonly args: readonly string[]
+  /** Each is `NAME=value`. */
+  readonly variables: readonly string[]
+  readonly user: string
+  readonly directory: string
+}
+
 /** The `--exclude` flags of a COPY, for one of its sources. */
 export interface Exclusion {
   readonly source: string
@@ -55,6 +64,8 @@ export class StepFiles {
   readonly generated = new Map<string, GeneratedFile>()
   /** Keyed by the target of the placeholder. */
   readonly mounts = new Map<string, PlannedMount>()
+  /** Keyed by the first word of the command that Buildah is given. */
+  readonly processes = new Map<string, PlannedProcess>()
   /** Keyed by the cache keys of their steps. */
   readonly destinations = new Map<string, Destination>()
   /** The instructions of the stages that only serve `--exclude`, by name. */
@@ -87,6 +98,14 @@ export class StepFiles {
     const path = `${cacheKey(file)}/${name}`
     this.generated.set(path, file)
     return path
+  }
+
+  /** Returns the command of a RUN, whose first word changes with the rest of `process`. */
+  command(process: PlannedProcess): readonly string[] {
+    const [program = '', ...rest] = process.args
+    const word = withCacheKey(program, cacheKey(process))
+    this.processes.set(word, process)
+    return [word, ...rest]
   }
 
   /** Returns the last word of a COPY, which changes with `inputs`. */
