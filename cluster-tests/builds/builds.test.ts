@@ -113,6 +113,15 @@ test('docker build makes a multi-stage image that runs, and repeats it from the 
   )
   t.not(failed.code, 0)
   t.regex(failed.output, /\nwhy\n[^]*Dockerfile line 3: RUN echo why; exit 3: exit code 3\n/)
+  for (const [steps, reason] of [
+    ['USER absent\nRUN true', /line 3: RUN true: unable to find user absent/],
+    ['RUN ["absent"]', /line 2: RUN \["absent"\]: exit code/],
+  ] as const) {
+    const source = sourceFolder(node, { Dockerfile: `FROM base:1\n${steps}` })
+    const { output } = await docker(node, 'build', source)
+    t.regex(output, reason)
+    t.notRegex(output, /SKEIN/)
+  }
   t.deepEqual(leftovers(node), [])
   t.regex(await skeinOk(node, 'audit'), /app:1/)
 })
@@ -304,7 +313,7 @@ test('system df shows the build cache, and builder prune removes the least recen
   }
   t.is(await cache(), '')
   for (const name of ['first', 'second', 'first']) await build(name)
-  t.regex(await dockerOk(node, 'system', 'df'), /Build Cache +6 +0 +1\d\.\d+MB/)
+  t.regex(await dockerOk(node, 'system', 'df'), /Build Cache +4 +0 +1\d\.\d+MB/)
 
   t.regex(await dockerOk(node, 'builder', 'prune', '-f', '--filter', 'until=1h'), /: 0B/)
   t.regex(await dockerOk(node, 'builder', 'prune', '-f', '--keep-storage', '8MB'), /: 4\.\d+MB/)

@@ -54,7 +54,13 @@ export class BuildLog {
     this.#hasReachedFileLimit ||= FILE_LIMIT.test(line)
     const step = STEP.exec(line)
     if (step !== null && this.#maybeBeginStep(step)) return
-    if (cached === undefined || !this.#isPartial) onOutput(line)
+    if (cached === undefined || !this.#isPartial) onOutput(withoutCacheKeys(line))
+  }
+
+  /** Shows the steps at the end of the current stage, which only change settings. */
+  finishStage(): void {
+    const stage = this.#position?.stage
+    if (stage !== undefined) this.#showUpTo(stage, stage.steps.length - 1)
   }
 
   /** Returns false for output of a RUN step that only looks like Buildah's. */
@@ -70,7 +76,7 @@ export class BuildLog {
     if (stage === undefined || origins?.length !== Number(total) - 1) return false
     if (stage === previous?.stage && number <= previous.number) return false
     if (stage !== previous?.stage) {
-      if (previous !== undefined) this.#showUpTo(previous.stage, previous.stage.steps.length - 1)
+      this.finishStage()
       this.#show(stage, -1)
     }
     this.#showUpTo(stage, origins[number - 2] ?? -1)

@@ -252,6 +252,7 @@ export class Build implements Disposable {
         ? withTimeLimit('Dockerfile', () => log.explain(error))
         : error
     }
+    log.finishStage()
     return (await readFile(files.imageId, 'utf8')).trim().replace('sha256:', '')
   }
 }

@@ -158,7 +158,6 @@ test('Buildah gets only the steps that change files, and the image gets the sett
     'COPY --from=generated --chown=app ["empty","/app/new/"]',
     'RUN ["make"]',
     'COPY --from=context --chown=0:0 ["/file","/app/new/"]',
-    'LABEL settings=KEY',
   ])
   const [process] = rewritten.files.processes.values()
   t.like(process, { args: ['make'], user: 'app', directory: '/app/new' })
@@ -280,8 +279,8 @@ test("progress and errors show the user's steps, whatever a RUN step prints", as
     onOutput,
     onCacheHit() {},
   })
-  const [from, run] = linesOf(rewritten).map((line, index) => `STEP ${index + 1}/3: ${line}`)
-  const printed = ['STEP 1/3: FROM x', 'STEP 4/9: RUN x']
+  const [from, run] = linesOf(rewritten).map((line, index) => `STEP ${index + 1}/2: ${line}`)
+  const printed = ['STEP 1/2: FROM x', 'STEP 4/9: RUN x']
   for (const line of [from, run, ...printed]) log.write(`${line}\n`)
   t.deepEqual(output, [
     'STEP 1/5: FROM a',
@@ -292,6 +291,8 @@ test("progress and errors show the user's steps, whatever a RUN step prints", as
   ])
   const failure = new SwarmError('RUNTIME_FAILED', 'while running runtime: exit status 3')
   t.is(log.explain(failure).message, 'Dockerfile line 5: RUN <<END: exit code 3')
+  log.finishStage()
+  t.is(output.at(-1), 'STEP 5/5: CMD a')
 })
 
 test('a mistake or a feature that Buildah lacks is reported with its line', async (t) => {

@@ -72,12 +72,11 @@ class Rewriter {
         origins.push(index)
       }
     }
-    const last = stage.steps.length - 1
-    const isTarget = stage === this.#plan.stages.at(-1)
-    // This gives new settings a new creation time. Buildah would add a layer to an empty stage.
-    if (origins.length === 0 || (isTarget && origins.at(-1) !== last)) {
+    // Buildah would add a layer to an empty stage. The key gives new settings a new creation time.
+    if (origins.length === 0) {
+      const isTarget = stage === this.#plan.stages.at(-1)
       this.#lines.push(`LABEL settings=${isTarget ? cacheKey(stage.state.settings) : 'none'}`)
-      origins.push(last)
+      origins.push(stage.steps.length - 1)
     }
     return origins
   }
