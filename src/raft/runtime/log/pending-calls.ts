@@ -20,26 +20,42 @@ export interface PendingCall<T> {
   reject(error: Error): void
 }
 
-interface TrackedCall {
-  readonly deadlineMs: number
-  readonly timeoutMessage: string
-  reject(error: Error): void
+/**
+ * A member of a circular list. A `Set` would do, but each table that V8 discards from a busy one
+ * points to its successor, so settled calls would survive until a full garbage collection.
+ */
+class Link {
+  #previous: Link = this
+  next: Link = this
+
+  insertBefore(link: Link): void {
+    this.#previous = link.#previous
+    this.next = link
+    this.#previous.next = this
+    link.#previous = this
+  }
+
+  remove(): void {
+    this.#previous.next = this.next
+    this.next.#previous = this.#previous
+    this.#previous = this
+    this.next = this
+  }
 }
 
-/** A call that is in `tracked` until it settles. */
-class Call<T> implements PendingCall<T>, TrackedCall {
+/** A call that is in the list `tracked` until it settles. */
+class Call<T> extends Link implements PendingCall<T> {
   readonly deadlineMs: number
   readonly timeoutMessage: string
-  readonly #tracked: Set<TrackedCall>
   readonly #result = Promise.withResolvers<T>()
   #stopListening: (() => void) | undefined
   settled = false
 
-  constructor(tracked: Set<TrackedCall>, deadlineMs: number, timeoutMessage: string) {
-    this.#tracked = tracked
+  constructor(tracked: Link, deadlineMs: number, timeoutMessage: string) {
+    super()
     this.deadlineMs = deadlineMs
     this.timeoutMessage = timeoutMessage
-    tracked.add(this)
+    this.insertBefore(tracked)
   }
 
   get promise(): Promise<T> {
@@ -65,7 +81,7 @@ class Call<T> implements PendingCall<T>, TrackedCall {
 
   #settle(): void {
     this.settled = true
-    this.#tracked.delete(this)
+    this.remove()
     this.#stopListening?.()
   }
 }
@@ -74,7 +90,7 @@ class Call<T> implements PendingCall<T>, TrackedCall {
 export class PendingCalls {
   readonly #clock: Clock
   readonly #defaultTimeoutMs: number
-  readonly #tracked = new Set<TrackedCall>()
+  readonly #tracked = new Link()
   readonly #onStart: () => void
   /** Set once closed. Later calls fail immediately with this error. */
   #closeError: Error | undefined
@@ -90,7 +106,7 @@ export class PendingCalls {
   }
 
   get isEmpty(): boolean {
-    return this.#tracked.size === 0
+    return this.#tracked.next === this.#tracked
   }
 
   /** Starts a call. `timeoutMessage` is the message for its TIMED_OUT error. */
@@ -116,7 +132,7 @@ export class PendingCalls {
   /** Rejects overdue calls. Must be called on every tick. */
   sweep(): void {
     const nowMs = this.#clock.monotonicMs()
-    for (const tracked of this.#tracked) {
+    for (const tracked of this.#list()) {
       if (tracked.deadlineMs <= nowMs)
         tracked.reject(new RaftError('TIMED_OUT', tracked.timeoutMessage))
     }
@@ -125,7 +141,13 @@ export class PendingCalls {
   /** Rejects all current and future calls. */
   close(error: Error): void {
     this.#closeError ??= error
-    for (const tracked of this.#tracked) tracked.reject(error)
+    for (const tracked of this.#list()) tracked.reject(error)
+  }
+
+  #list(): readonly Call<unknown>[] {
+    const calls: Call<unknown>[] = []
+    for (let link = this.#tracked.next; link instanceof Call; link = link.next) calls.push(link)
+    return calls
   }
 }
 
