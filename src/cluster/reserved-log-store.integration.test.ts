@@ -41,7 +41,7 @@ test('the reserve follows the writes into new files, and a plain store reads the
     await append(index, 300_000)
     const bytes = await readWriteAheadLog(location)
     const reservedBytes = bytes.length - bytes.findLastIndex((byte) => byte !== 0)
-    t.true(reservedBytes > 0.99 * MIB && reservedBytes < 1.6 * MIB, `${index}: ${reservedBytes}`)
+    t.true(reservedBytes > 0.99 * MIB && reservedBytes < 2.6 * MIB, `${index}: ${reservedBytes}`)
   }
   await store.close()
   const plain = new LevelLogStore({ location })

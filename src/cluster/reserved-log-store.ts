@@ -23,6 +23,8 @@ const RESERVED_BYTES = 1024 * 1024
 /** The reserve is checked after this many writes or bytes. LevelDB may have a new file by then. */
 const CHECK_WRITES = 64
 const CHECK_BYTES = 256 * 1024
+/** A burst extends the file for this many further checks, since each extension delays a write. */
+const BURST_CHECKS = 4
 
 /** Generous estimates of the size of a write without its entries, and of an entry without data. */
 const WRITE_OVERHEAD_BYTES = 128
@@ -99,6 +101,7 @@ export class ReservedLogStore extends LevelLogStore {
   /** A failure is only logged, because the log works without its reserve. */
   async #reserve(): Promise<void> {
     if (this.#current !== undefined) this.#current.usedBytes += this.#writtenBytes
+    const aheadBytes = BURST_CHECKS * Math.min(this.#writtenBytes, CHECK_BYTES)
     this.#writes = 0
     this.#writtenBytes = 0
     const directory = join(this.#options.location, 'level')
@@ -113,7 +116,7 @@ export class ReservedLogStore extends LevelLogStore {
       }
       const current = this.#current
       if (current.sizeBytes - current.usedBytes >= RESERVED_BYTES + CHECK_BYTES) return
-      const sizeBytes = current.usedBytes + RESERVED_BYTES + 2 * CHECK_BYTES
+      const sizeBytes = current.usedBytes + RESERVED_BYTES + 2 * CHECK_BYTES + aheadBytes
       await using file = await open(path, 'r+')
       if (await preallocate(file, sizeBytes)) current.sizeBytes = sizeBytes
     } catch (error) {
