@@ -20,7 +20,7 @@ export class KvMachine implements StateMachine<undefined> {
 
   apply(entries: readonly CommittedEntry[]): readonly undefined[] {
     for (const { data } of entries) this.#values.set(...parsePut(data))
-    return Array.from<undefined>({ length: entries.length })
+    return entries.map(() => undefined)
   }
 
   async *snapshot(): AsyncGenerator<Uint8Array> {
