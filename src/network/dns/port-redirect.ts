@@ -19,25 +19,28 @@ const UDP = 17
 /** The balancers translate addresses at priority -100, and the first translation wins. */
 const BEFORE_BALANCERS = -110
 
-/**
- * Returns the nftables chains that redirect queries. Both arguments are nft expressions.
- *
- * A reply from port 53 is dropped if its flow has been deleted. It would start a flow in the
- * opposite direction, in which the client's later queries count as replies and are not redirected.
- */
-export function redirectChains(match: {
+/** The bridges and addresses of resolvers, as nft expressions. */
+export interface ResolverMatch {
   readonly bridges: string
   readonly gateways: string
-}): string {
-  const queries = `ip daddr ${match.gateways} meta l4proto { tcp, udp } th dport ${DNS_PORT}`
+}
+
+/** Returns the nftables chain that redirects queries. */
+export function redirectChain({ bridges, gateways }: ResolverMatch): string {
+  const queries = `ip daddr ${gateways} meta l4proto { tcp, udp } th dport ${DNS_PORT}`
   return `  chain resolver {
     type nat hook prerouting priority ${BEFORE_BALANCERS}; policy accept;
-    iifname ${match.bridges} ${queries} dnat to :${RESOLVER_PORT}
-  }
-  chain stray_answers {
-    type filter hook output priority filter; policy accept;
-    oifname ${match.bridges} ip saddr ${match.gateways} udp sport ${DNS_PORT} ct state new drop
+    iifname ${bridges} ${queries} dnat to :${RESOLVER_PORT}
   }`
+}
+
+/**
+ * Returns the rule that drops a reply from port 53 if its flow has been deleted. It would start a
+ * flow in the opposite direction, in which the client's later queries count as replies and are not
+ * redirected.
+ */
+export function strayAnswerRule({ bridges, gateways }: ResolverMatch): string {
+  return `udp sport ${DNS_PORT} oifname ${bridges} ip saddr ${gateways} ct state new drop`
 }
 
 /**

@@ -23,7 +23,7 @@ const SERVER_DONE = 'ct label 122'
 const HAS_FIN = 'tcp flags & fin == fin'
 const IS_INVERTED = '@th,96,16 & 0x0800 == 0x0800'
 const INVERT = '@th,96,16 set @th,96,16 ^ 0x0801'
-const FROM_CLIENT = `meta l4proto tcp ct direction original ${BALANCED}`
+const FROM_CLIENT = `ct direction original ${BALANCED}`
 
 function set(label: string): string {
   return label.replace('label', 'label set')
@@ -32,13 +32,13 @@ function set(label: string): string {
 /** The rules to run after a packet has been marked, and before IPVS sees it. */
 export const BEFORE_IPVS: readonly string[] = [
   `meta l4proto tcp ct state new meta mark @given ${set(BALANCED)}`,
-  `${FROM_CLIENT} jump delay_fin`,
+  `meta l4proto tcp ${FROM_CLIENT} jump delay_fin`,
 ]
 
 /** The rule to run after IPVS, whether or not it took the packet. */
-export const AFTER_IPVS = `${FROM_CLIENT} ${IS_INVERTED} ${INVERT}`
+export const AFTER_IPVS = `meta l4proto tcp ${IS_INVERTED} ${FROM_CLIENT} ${INVERT}`
 
-/** The rule to run wherever replies enter this node. */
+/** The rule to run in every hook in which IPVS sees replies. */
 export const ON_REPLY = `${HAS_FIN} ct direction reply ${BALANCED} ${set(SERVER_DONE)}`
 
 export const HALF_CLOSE_CHAINS = `  chain delay_fin {

@@ -386,6 +386,25 @@ kernelTest('a virtual address resets connections while it has no backend', async
   }
 })
 
+kernelTest(
+  'an outgoing packet is marked if DNAT gives it a virtual address',
+  async (t, sandbox) => {
+    const { native, netns, run } = sandbox
+    const marks = await NftMarks.open(native, { table: 'skein_test_lb', netns })
+    t.teardown(() => marks.close())
+    await marks.apply(MARKS)
+    run('ip link set lo up; ip address add 10.96.0.2 dev lo')
+    run('ip link add out up type bridge; ip address add 192.0.2.1/24 dev out')
+    // The second chain takes the place of IPVS.
+    run(`nft 'table ip other {
+    chain alias { type nat hook output priority -100; ip daddr 192.0.2.2 dnat to 10.96.0.2; }
+    chain ipvs { type filter hook output priority -98; meta mark 0x0a600002 counter; }
+  }'`)
+    run(`bash --norc -c 'echo >/dev/udp/192.0.2.2/80'`)
+    t.regex(run('nft list chain ip other ipvs'), /packets 1 /)
+  },
+)
+
 kernelTest('flushed rules are restored, and other tables are left alone', async (t, sandbox) => {
   const { native, netns, run } = sandbox
   const marks = await NftMarks.open(native, { table: 'skein_test_lb', netns })

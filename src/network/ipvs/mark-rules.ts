@@ -39,7 +39,6 @@ interface MarkElement {
   readonly element: SetElement
 }
 
-const MARK = 'meta l4proto { tcp, udp, sctp } meta mark set'
 const PORT = 'meta l4proto . th dport'
 /** VXLAN packets never count as established, so each of them pays for the route lookup. */
 const ASSIGN_CHAIN = `  chain assign {
@@ -49,14 +48,17 @@ const ASSIGN_CHAIN = `  chain assign {
     ip daddr 127.0.0.0/8 return
     ip6 daddr ::1 return
     fib daddr type != local return
-    meta nfproto ipv4 ${MARK} ${PORT} map @ports return
-    meta nfproto ipv6 ${MARK} ${PORT} map @ports6 return
-    meta nfproto ipv4 ${MARK} ip daddr . ${PORT} map @bound
-    meta nfproto ipv6 ${MARK} ip6 daddr . ${PORT} map @bound6
+    meta nfproto ipv4 meta mark set ${PORT} map @ports return
+    meta nfproto ipv6 meta mark set ${PORT} map @ports6 return
+    meta mark set ip daddr . ${PORT} map @bound
+    meta mark set ip6 daddr . ${PORT} map @bound6
   }`
 
-const REFUSE = 'meta mark @closed meta l4proto tcp reject with tcp reset'
-const UNMARK = 'meta mark @given meta mark set 0'
+/** Most packets have no mark, and testing for that is cheaper than a lookup. */
+const REFUSE = 'meta mark != 0 meta mark @closed meta l4proto tcp reject with tcp reset'
+/** A packet for a local address is routed to `lo`, unless DNAT has only just given it one. */
+const SKIP_OUTBOUND = 'oifname != "lo" ct status & dnat == 0 accept'
+const UNMARK = 'meta mark != 0 meta mark @given meta mark set 0'
 
 /**
  * IPVS hooks in at priority 99 in `input` and -98 in `output` (`ip_vs_ops` in `ip_vs_core.c`). The
@@ -66,11 +68,11 @@ function buildChains(delaysFin: boolean): string {
   const optional = (...rules: readonly string[]): readonly string[] => (delaysFin ? rules : [])
   const mark = ['jump assign', REFUSE, ...optional(...BEFORE_IPVS)]
   const baseChains = [
-    ['replies', 'prerouting', -150, optional(ON_REPLY)],
-    ['arriving', 'input', 97, mark],
+    ['replies', 'forward', -150, optional(ON_REPLY)],
+    ['arriving', 'input', 97, [...optional(ON_REPLY), ...mark]],
     ['delivered', 'input', 101, optional(AFTER_IPVS)],
     ['balanced', 'output', -1000, [UNMARK, ...optional(AFTER_IPVS)]],
-    ['leaving', 'output', -99, [...optional(ON_REPLY), ...mark]],
+    ['leaving', 'output', -99, [...optional(ON_REPLY), SKIP_OUTBOUND, ...mark]],
     ['not_taken', 'output', -97, [UNMARK, ...optional(AFTER_IPVS)]],
   ] as const
   const definitions = baseChains

@@ -16,7 +16,7 @@
  */
 import type { IpFamily } from '../../base/ip-block.ts'
 import type { LocalNetwork } from './local-network.ts'
-import { redirectChains } from '../dns/port-redirect.ts'
+import { redirectChain, strayAnswerRule } from '../dns/port-redirect.ts'
 import {
   CLAMP_MSS,
   countRules,
@@ -51,6 +51,7 @@ export function localRules(
   networks: readonly BridgedNetwork[],
 ): TableRules & { readonly script: string } {
   const gateways = `{ ${networks.map(({ gateway }) => gateway).join(', ')} }`
+  const resolvers = { bridges: BRIDGES, gateways }
   const { family } = table
   const { icmp, redirect } = FAMILY_SYNTAX[family]
   const elements = networks.map(({ bridge }) => `"${bridge}"`).join(', ')
@@ -66,8 +67,9 @@ export function localRules(
     '  chain redirects {',
     '    type filter hook output priority filter; policy accept;',
     `    oifname ${BRIDGES} ${icmp} type ${redirect} drop`,
+    ...(family === 'ipv4' ? [`    ${strayAnswerRule(resolvers)}`] : []),
     '  }',
-    ...(family === 'ipv4' ? [redirectChains({ bridges: BRIDGES, gateways })] : []),
+    ...(family === 'ipv4' ? [redirectChain(resolvers)] : []),
     ...proxyChain(family, networks),
     '  chain leave {',
     '    type nat hook postrouting priority srcnat; policy accept;',

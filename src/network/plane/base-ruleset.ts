@@ -49,25 +49,33 @@
  * The mark is cleared when a packet enters the tunnel. Otherwise the outer packet would inherit it,
  * and IPVS, which intercepts marked packets as they leave the node, would balance the outer packet
  * into the tunnel again.
+ *
+ * A packet for another node passes the base chains twice on each node, the second time inside
+ * VXLAN. There are therefore as few of them as possible, and each rule starts with its cheapest
+ * test. A test such as `mark != 0` only serves to skip the lookups that follow it.
  */
 import { LOCAL_BRIDGE_PREFIX, type KernelNames } from '../../host/kernel-names.ts'
-import { DNS_PORT, redirectChains } from '../dns/port-redirect.ts'
+import {
+  DNS_PORT,
+  redirectChain,
+  strayAnswerRule,
+  type ResolverMatch,
+} from '../dns/port-redirect.ts'
 import { CLAMP_MSS, buildTypedRules, type TypedRules } from '../nft/table-rules.ts'
 import { DATA_PLANE_SETS, type IpFamily, type SetName } from './plane-elements.ts'
 
 /**
- * The last two bytes of the sender's MAC address, which is a hash of the node ID. If two nodes
- * share these bytes, their connections are tracked as if they had come through the same node.
+ * The zone is the last two bytes of the sender's MAC address, which is a hash of the node ID. If
+ * two nodes share these bytes, their connections are tracked as if they came through the same node.
  */
-const PEER_MAC_SUFFIX = '@ll,80,16'
+const SET_ZONE = 'ct original zone set @ll,80,16'
 
 /** Builds the base ruleset of a node's table for one address family. */
 export function buildBaseRuleset(names: KernelNames, family: IpFamily): TypedRules<SetName> {
   const { addressType } = FAMILY_SYNTAX[family]
-  const resolver = redirectChains({ bridges: `"${names.bridge}"`, gateways: '@gateways' })
   const chains = [
     buildChains(names, FAMILY_SYNTAX[family]),
-    ...(family === 'ipv4' ? [resolver] : []),
+    ...(family === 'ipv4' ? [redirectChain(resolverMatch(names))] : []),
   ].join('\n')
   return buildTypedRules(
     { family, name: names.table },
@@ -129,6 +137,10 @@ export const FAMILY_SYNTAX: Readonly<Record<IpFamily, FamilySyntax>> = {
   },
 }
 
+function resolverMatch({ bridge }: KernelNames): ResolverMatch {
+  return { bridges: `"${bridge}"`, gateways: '@gateways' }
+}
+
 /** Returns the encrypting devices, formatted as set members. */
 function encryptingDevices({ encrypted, inWireguard }: KernelNames): string {
   return `"${encrypted}", "${inWireguard}"`
@@ -161,72 +173,72 @@ function ingressChains(names: KernelNames, syntax: FamilySyntax): string {
     ${ip} daddr @virtual goto refuse
     ${ip} saddr @inside accept
     ct mark set ether saddr map @peers
-    iifname { ${encryptingDevices(names)} } ct mark != 0 ct mark set ct mark | 0x1
+    iifname != "${names.vxlan}" ct mark != 0 ct mark set ct mark | 0x1
   }`
 }
 
 function buildChains(names: KernelNames, syntax: FamilySyntax): string {
   const { bridge, vxlan } = names
   const { ip, icmp, ping } = syntax
+  const returning = `iifname { "${bridge}", "${vxlan}" }`
   return `${ingressChains(names, syntax)}
-  chain spoofed {
-    type filter hook prerouting priority raw; policy accept;
+  chain from_inside {
+    iifname { ${encryptingDevices(names)} } ${SET_ZONE}
     iifname != "${bridge}" accept
     ${syntax.neighbours}
     ${ip} saddr . ether saddr != @sources drop
   }
   chain apart {
     type filter hook prerouting priority raw; policy accept;
-    iifname { "${vxlan}", ${encryptingDevices(names)} } ct original zone set ${PEER_MAC_SUFFIX}
-    iifname "sk*" accept
-    iifname "lo" accept
-    ${ip} daddr @encrypted drop
-    ${ip} saddr @encrypted ${ip} daddr != @inside drop
+    iifname "sk*" goto from_inside
+    iifname "${vxlan}" ${SET_ZONE}
+    ${ip} daddr @encrypted iifname != "lo" drop
+    ${ip} saddr @encrypted iifname != "lo" ${ip} daddr != @inside drop
   }
   chain isolate {
     type filter hook prerouting priority ${BEFORE_MANGLE}; policy accept;
     ct direction reply accept
     ct state related accept
     ${syntax.neighbours}
-    iifname "lo" accept
+    iifname "${vxlan}" goto from_peer
     iifname "${bridge}" goto from_task
-    iifname { "${vxlan}", ${encryptingDevices(names)} } goto from_peer
-    ${ip} daddr @inside goto refuse
+    iifname "sk*" iifname { ${encryptingDevices(names)} } goto from_peer
+    ${ip} daddr @inside iifname != "lo" goto refuse
   }
   chain answer {
     type filter hook prerouting priority ${LAST_PRIORITY}; policy accept;
-    iifname { "${bridge}", "${vxlan}" } ct direction reply ct mark @returns meta mark set ct mark
+    ct mark != 0 ct direction reply ${returning} ct mark @returns meta mark set ct mark
   }
   chain forwarded {
     type filter hook forward priority ${FIRST_PRIORITY}; policy accept;
-    iifname { "${bridge}", "${vxlan}" } meta mark @returns meta mark set 0
+    meta mark != 0 ${returning} meta mark @returns meta mark set 0
     iifname "${bridge}" oifname != "${bridge}" ${CLAMP_MSS}
     ${TO_TUNNEL} ${ip} daddr @nodes goto to_tunnel
   }
   chain unserved {
     type filter hook input priority 200; policy accept;
-    iifname "${bridge}" ${icmp} type ${ping} accept
+    ${icmp} type ${ping} iifname "${bridge}" accept
     ${ip} daddr @virtual goto refuse
-    ${TO_TUNNEL} goto to_tunnel
-  }
-  chain redirects {
-    type filter hook output priority filter; policy accept;
-    oifname "${bridge}" ${icmp} type ${syntax.redirect} drop
+    iifname "sk*" ${TO_TUNNEL} goto to_tunnel
   }
 ${egressChains(names, syntax)}`
 }
 
 /** Returns the chains that run after the last routing decision. */
-function egressChains(names: KernelNames, { ip }: FamilySyntax): string {
+function egressChains(names: KernelNames, syntax: FamilySyntax): string {
   const { bridge, vxlan } = names
+  const { ip, icmp, redirect } = syntax
   const tunnels = `{ "${vxlan}", ${encryptingDevices(names)} }`
-  return `  chain tunnel {
+  return `  chain to_inside {
+    ${icmp} type ${redirect} oifname "${bridge}" drop
+    ${ip === 'ip' ? strayAnswerRule(resolverMatch(names)) : ''}
+  }
+  chain tunnel {
     type filter hook postrouting priority mangle; policy accept;
-    oifname ${tunnels} meta mark set 0
-    oifname "sk*" accept
-    oifname "lo" accept
-    ${ip} daddr @encrypted drop
-    ${ip} saddr @encrypted goto in_clear
+    meta mark != 0 oifname ${tunnels} meta mark set 0
+    oifname "sk*" goto to_inside
+    ${ip} daddr @encrypted oifname != "lo" drop
+    ${ip} saddr @encrypted oifname != "lo" goto in_clear
   }
   chain in_clear {
     meta mark set ${ip} saddr map @profiles

@@ -35,7 +35,10 @@ type GuardSet = keyof typeof GUARD_SETS
 /** The part of the desired data plane that the guard depends on. */
 type GuardedState = Pick<DesiredDataPlane, 'tasks' | 'ipv6Prefix'>
 
-/** The rule for `::` admits duplicate address detection probes, which use that source address. */
+/**
+ * The rule for `::` admits duplicate address detection probes, which use that source address. IPv4
+ * is accepted first, so that most frames need only one lookup.
+ */
 const CHAINS = `  chain questions {
     iifname . ether saddr . arp saddr ip != @senders drop
     iifname . arp saddr ether . arp saddr ip @senders accept
@@ -51,11 +54,11 @@ const CHAINS = `  chain questions {
     meta pkttype other drop
     ether type arp goto questions
     ether type ip6 goto packets6
-    ether type ip iifname . ether saddr . ip saddr @senders accept
     drop
   }
   chain guard {
     type filter hook prerouting priority filter; policy accept;
+    ether type ip iifname . ether saddr . ip saddr @senders meta pkttype != other accept
     iifname @ports goto from_task
   }
   chain flood {
