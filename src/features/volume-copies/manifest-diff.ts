@@ -6,7 +6,7 @@
 import { defined } from '../../base/assert.ts'
 import { PackedMap } from '../../base/packed-map.ts'
 import { StepSlices } from '../../base/time-slices.ts'
-import { linesIn, type Block, type EntryList } from '../../volumes/scanning/entry-list.ts'
+import type { EntryList } from '../../volumes/scanning/entry-list.ts'
 import type { Entry } from '../../volumes/scanning/entry.ts'
 import { splitPath } from '../../volumes/scanning/manifest.ts'
 import { orderKey } from '../../volumes/scanning/walk-order.ts'
@@ -28,8 +28,8 @@ export class ManifestDiff {
   private constructor(entries: EntryList, oldEntries: EntryList) {
     this.entries = entries
     this.oldEntries = oldEntries
-    this.#isCommon = new Uint8Array(entries.length)
-    this.#isOldCommon = new Uint8Array(oldEntries.length)
+    this.#isCommon = new Uint8Array(entries.length).fill(1)
+    this.#isOldCommon = new Uint8Array(oldEntries.length).fill(1)
   }
 
   static async create(entries: EntryList, oldEntries: EntryList): Promise<ManifestDiff> {
@@ -66,19 +66,30 @@ export class ManifestDiff {
 
   async #findCommon(slices: StepSlices): Promise<void> {
     const { entries, oldEntries } = this
-    const shared = new Set(entries.blocks).intersection(new Set(oldEntries.blocks))
-    const lines = unsharedLines(entries, shared, this.#isCommon)
-    const oldLines = unsharedLines(oldEntries, shared, this.#isOldCommon)
+    const [lines, oldLines] = [entries.linesNotIn(oldEntries), oldEntries.linesNotIn(entries)]
     let [next, oldNext] = [lines.next().value, oldLines.next().value]
-    while (next !== undefined && oldNext !== undefined) {
-      const [[number, line], [oldNumber, oldLine]] = [next, oldNext]
-      if (line === oldLine && !line.includes(HARD_LINK))
-        this.#isCommon[number] = this.#isOldCommon[oldNumber] = 1
-      const order = line === oldLine ? 0 : walkOrder(entries.at(number), oldEntries.at(oldNumber))
-      if (order <= 0) next = lines.next().value
-      if (order >= 0) oldNext = oldLines.next().value
-      if (number % LINES_PER_SLICE === 0) await slices.maybeYield(LINES_PER_SLICE)
+    for (let steps = 1; next !== undefined || oldNext !== undefined; steps++) {
+      const isSame = next?.[1] === oldNext?.[1]
+      const order = isSame ? 0 : this.#compare(next?.[0], oldNext?.[0])
+      const mark = Number(isSame && next?.[1].includes(HARD_LINK) === false)
+      if (next !== undefined && order <= 0) {
+        this.#isCommon[next[0]] = mark
+        next = lines.next().value
+      }
+      if (oldNext !== undefined && order >= 0) {
+        this.#isOldCommon[oldNext[0]] = mark
+        oldNext = oldLines.next().value
+      }
+      if (steps % LINES_PER_SLICE === 0) await slices.maybeYield(LINES_PER_SLICE)
     }
+  }
+
+  /** Tells which of two entries a walk lists first. The end of a list comes last. */
+  #compare(number: number | undefined, oldNumber: number | undefined): number {
+    if (number === undefined || oldNumber === undefined) return number === undefined ? 1 : -1
+    const pair = [this.entries.at(number), this.oldEntries.at(oldNumber)]
+    const [a = '', b = ''] = pair.map((entry) => entry && orderKey(entry.path))
+    return Number(a > b) - Number(a < b)
   }
 
   /** Counts the directories above these entries as changed. */
@@ -102,31 +113,8 @@ export class ManifestDiff {
   }
 }
 
-/** Marks the entries of the shared blocks, and returns the other lines with their numbers. */
-function unsharedLines(
-  entries: EntryList,
-  shared: ReadonlySet<Block>,
-  marks: Uint8Array,
-): Iterator<readonly [number, string], undefined> {
-  const unshared: (readonly [first: number, block: Block])[] = []
-  let first = 0
-  for (const block of entries.blocks) {
-    if (shared.has(block)) marks.fill(1, first, first + block.length)
-    else unshared.push([first, block])
-    first += block.length
-  }
-  return Iterator.from(unshared).flatMap(([start, block]) =>
-    linesIn(block).map((line, index) => [start + index, line] as const),
-  )
-}
-
 /** @yields the entries whose mark is 0 */
 function* unmarked(entries: EntryList, marks: Uint8Array): Generator<NumberedEntry> {
   for (let number = marks.indexOf(0); number !== -1; number = marks.indexOf(0, number + 1))
     yield [number, defined(entries.at(number), 'an entry')]
-}
-
-function walkOrder(...entries: readonly [Entry | undefined, Entry | undefined]): number {
-  const [a = '', b = ''] = entries.map((entry) => entry && orderKey(entry.path))
-  return Number(a > b) - Number(a < b)
 }

@@ -195,17 +195,24 @@ export class EntryList implements Iterable<Entry> {
     return builder.finish()
   }
 
-  async equals(other: EntryList): Promise<boolean> {
-    if (this.textBytes !== other.textBytes) return false
-    const slices = new StepSlices(BYTES_PER_SLICE)
+  /** @yields the number and the line of each entry, except in the blocks that `other` shares */
+  *linesNotIn(other: EntryList): Generator<readonly [number, string], undefined> {
+    const shared = new Set(other.blocks)
     for (const [number, block] of this.blocks.entries()) {
-      const offset = at(this.#offsets, number)
-      const otherNumber = lastAtMost(other.#offsets, offset)
-      if (other.blocks[otherNumber] === block && other.#offsets[otherNumber] === offset) continue
-      if (!textOf(block).equals(other.text(offset, offset + block.sizeBytes))) return false
-      await slices.maybeYield(block.sizeBytes)
+      let index = at(this.#firstEntries, number)
+      for (const line of shared.has(block) ? [] : linesIn(block)) yield [index++, line]
     }
-    return true
+  }
+
+  /** Both lists must be in the order of a walk. */
+  async equals(other: EntryList): Promise<boolean> {
+    const slices = new StepSlices(BYTES_PER_SLICE)
+    const otherLines = other.linesNotIn(this)
+    for (const [, line] of this.linesNotIn(other)) {
+      if (line !== otherLines.next().value?.[1]) return false
+      await slices.maybeYield(line.length)
+    }
+    return this.length === other.length
   }
 
   /** Computes a digest of the files' names, owners, modes, sizes and times. */
