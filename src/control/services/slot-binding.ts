@@ -14,7 +14,10 @@ import { isUnassigned } from '../model/task-state.ts'
 import { slotsAt } from '../model/site-slots.ts'
 import { siteState, sitesOf } from '../state/site-state.ts'
 
-/** Gives each of the service's sites enough slots. Returns false if the plan is full. */
+/**
+ * Gives each of the service's sites enough slots. Returns false if the slots must wait for the next
+ * pass. Until a new binding is in the store, the slot's own data would count as another site's.
+ */
 export function bindSlots({ plan, service: { id }, summary }: ServiceWork): boolean {
   const service = plan.get('services', id)
   const count = service && replicasPerSite(plan.store, service.spec)
@@ -24,7 +27,7 @@ export function bindSlots({ plan, service: { id }, summary }: ServiceWork): bool
   const isDue = [...(summary.changedSites ?? sitesOf(plan.store, service))].some(lacksSlots)
   if (isDue && !plan.fitsAll(() => extendBindings(plan, service, count))) return false
   summary.changedSites = new Set()
-  return true
+  return plan.get('services', id) === service
 }
 
 function extendBindings(plan: Plan, service: Service, count: number): void {
