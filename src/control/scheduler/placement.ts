@@ -175,9 +175,19 @@ export class Placement {
   }
 
   #takenNodes(task: Task): ReadonlyMap<string, string> {
-    const taken = nodesOfOtherReplicas(this.plan, task)
-    const nodeId = pairedSlot(this.plan, task)?.standby.nodeId
-    return nodeId === undefined ? taken : new Map(taken).set(nodeId, "has the task's standby")
+    const { plan } = this
+    const taken = nodesOfOtherReplicas(plan, task)
+    if (plan.indexes.standbys.size === 0) return taken
+    const nodes = new Map(taken)
+    // A standby's node lets no other task use the volumes of its pair.
+    for (const name of hasLocalData(plan, task) ? locationOf(plan, task).volumes : NONE) {
+      for (const record of plan.store.find('slotVolumes', 'name', name)) {
+        const paired = record.current.volumes.includes(name) && pairedSlot(plan, record)
+        if (paired) nodes.set(paired.standby.nodeId, `has a standby's copy of volume ${name}`)
+      }
+    }
+    const nodeId = pairedSlot(plan, task)?.standby.nodeId
+    return nodeId === undefined ? nodes : nodes.set(nodeId, "has the task's standby")
   }
 
   #usageFor(task: Task, nodeId: string): NodeUsage | undefined {
