@@ -149,7 +149,13 @@ function isPointlessUpdate(slot: SlotFacts, successor: Task, others: readonly Ta
   if (slot.awaitsPromotion || isPaused(slot.service.updateStatus?.state)) return true
   const present = others.filter((task) => !slot.isLost(task))
   if (present.length === 0) return isUnassigned(successor) || isTerminal(successor.status.state)
-  return present.some((task) => !slot.isOutdated(task))
+  // After a cancelled drain, a handover would stop a task that `start-first` can keep running.
+  const canOverlap = (task: Task): boolean =>
+    slot.isServing(task) && task.nodeId !== successor.nodeId
+  const isStartFirst = slot.updateOrder === 'start-first' && successor.status.state === 'ready'
+  return (
+    present.some((task) => !slot.isOutdated(task)) || (isStartFirst && present.every(canOverlap))
+  )
 }
 
 /**

@@ -38,7 +38,11 @@ function mustWait(
   { number, nodeId, tasks, live }: Slot,
 ): boolean {
   if (awaitsDependency(plan.store, service, number)) return true
-  if (nodeId !== '') return isNodePaused(plan, nodeId) || isDown(plan, nodeId)
+  // A paused node gets no new task, but the old one must stop once its successor runs.
+  const isReplaced = (task: Task, index: number): boolean =>
+    index > 0 && task.status.state === 'running' && !isDirty(plan, service, task)
+  if (nodeId !== '')
+    return isDown(plan, nodeId) || (isNodePaused(plan, nodeId) && !live.some(isReplaced))
   if (awaitsItsSite(plan, service, number)) return true
   const isAway = (task: Task): boolean =>
     isOutOfReach(plan, task) || (isFallback(task) && isLost(plan, task))
