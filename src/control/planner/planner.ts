@@ -13,7 +13,7 @@ import type { Random } from '../../base/random.ts'
 import { siteOf } from '../../store/specs/node-labels.ts'
 import { isPerSite } from '../../store/specs/site-replicas.ts'
 import { TEMPLATED_VOLUME, type Service } from '../../store/tables/services.ts'
-import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
+import { slotVolumesId, type SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoredVolume } from '../../store/tables/volumes.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
@@ -276,6 +276,7 @@ export class Planner {
       case 'tasks':
         this.#onTask(before, after, nowMs)
         this.#recheckIfDown(after?.nodeId)
+        this.#markPartnersIfRemoved(after)
         return
       case 'services':
         this.#onService(id, before, after)
@@ -348,6 +349,14 @@ export class Planner {
     // The task may still be running, unless its node has been removed too.
     const hasNode = this.#components.store.get('nodes', before.nodeId) !== undefined
     if (hasNode) this.observations.delayAddressReuse(before)
+  }
+
+  /** A removed pair leaves its record unchanged, but no longer binds the slot's partners. */
+  #markPartnersIfRemoved(task: Task | undefined): void {
+    if (task?.standby === undefined || task.desiredState !== 'remove') return
+    const id = slotVolumesId(task.serviceName, task.slot)
+    const record = this.#components.store.get('slotVolumes', id)
+    this.#markMounting(record?.current.volumes ?? [], record?.site)
   }
 
   /** A returning node may report before the next sweep, and its tasks must not count as lost. */

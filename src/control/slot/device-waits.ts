@@ -29,8 +29,8 @@ export function deviceWait(context: ServiceContext, task: Task): number | undefi
   const { nowMs } = plan.context
   const endedMs = observations.endedAtMs(task.predecessor ?? '')
   const leaveAtMs = Math.max(observations.firstSeenMs(task.id), endedMs) + LEAVE_AFTER_MS
-  if (nowMs >= leaveAtMs && wouldFit(plan, service, { ...task, nodeId: '' })) return nowMs
-  return Math.max(leaveAtMs, nowMs + SEARCH_INTERVAL_MS)
+  if (nowMs < leaveAtMs) return leaveAtMs
+  return wouldFit(plan, service, { ...task, nodeId: '' }) ? nowMs : nowMs + SEARCH_INTERVAL_MS
 }
 
 /**
