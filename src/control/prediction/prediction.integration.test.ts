@@ -64,6 +64,55 @@ test('a dry run predicts the real plan in random worlds', async (t) => {
   t.pass()
 })
 
+const DB = { name: 'db', volume: 'db-{{.Task.Slot}}' }
+
+/** The history and the requests of the random worlds in which a prediction was wrong. */
+const REGRESSIONS: Record<string, [history: Event[], requests: Event[]]> = {
+  'a new service leaves the data of a removed one behind': [
+    [
+      ['deploy', DB],
+      ['wait', 300],
+      ['remove', 'db'],
+      ['drain', 'n0'],
+    ],
+    [['deploy', DB]],
+  ],
+  'a task that stays on its node mounts a volume that it had elsewhere': [
+    [
+      ['deploy', DB],
+      ['deploy', { name: 'db' }],
+      ['drain', 'n0'],
+    ],
+    [
+      ['exclude', 16],
+      ['deploy', DB],
+    ],
+  ],
+  'a pending task takes the capacity that a handover frees': [
+    [
+      ['deploy', { name: 'db', reserves: 'processors', replicas: 7 }],
+      ['deploy', { name: 'app', reserves: 'processors' }],
+    ],
+    [['deploy', { ...DB, replicas: 6 }]],
+  ],
+  'a node was paused in the middle of a start-first update': [
+    [
+      ['deploy', { name: 'app', maxPerNode: 1, replicas: 8, volume: 'app-{{.Task.Slot}}' }],
+      ['deploy', { name: 'web', mode: 'global', order: 'start-first' }],
+      ['update', 'web'],
+      ['wait', 20],
+      ['pause', 'n1'],
+    ],
+    [['activate', 'n1']],
+  ],
+}
+
+for (const [title, [history, requests]] of Object.entries(REGRESSIONS)) {
+  test(`a dry run is right when ${title}`, async (t) => {
+    await t.notThrowsAsync(checkPredictions(history, requests, 1))
+  })
+}
+
 const SLOW = { UpdateConfig: { Parallelism: 1, Delay: 3600 * SECOND_NS } }
 
 test('a whole rolling update is predicted, however long its delays are', async (t) => {

@@ -8,6 +8,7 @@
 import type { Clock } from '../../base/clock.ts'
 import type { Random } from '../../base/random.ts'
 import { hasTakenOver, pairReportOf } from '../../store/specs/standby.ts'
+import { isTakingOver } from '../../store/specs/task-handover.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { compareTaskStates, isTerminal, type TaskStandby } from '../../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../../store/tables/tasks.ts'
@@ -119,8 +120,11 @@ export class Simulation {
     const actions: Action[] = []
     for (const id of this.#unreported) {
       if (actions.length === TRANSACTION_ACTIONS_MAX) break
-      this.#unreported.delete(id)
       const task = this.store.get('tasks', id)
+      // After a handover, the leader sees the old task stop before its successor runs.
+      const old = task && isTakingOver(task) && this.store.get('tasks', task.predecessor ?? '')
+      if (old && !shouldRun(old) && this.#nextStatus(old)) continue
+      this.#unreported.delete(id)
       const status = task && this.#nextStatus(task)
       if (task && status) actions.push({ type: 'observeTask', id, nodeId: task.nodeId, status })
     }

@@ -136,7 +136,7 @@ function describeChange(
   if (before === undefined) return { action: 'start', slot, to, ...volumes }
   const { nodeId: from } = before
   if (from !== to) return { action: 'move', slot, from, to, ...volumes }
-  if (before.id !== after.id) return { action: 'replace', slot, from, to }
+  if (before.id !== after.id) return { action: 'replace', slot, from, to, ...volumes }
   return before.specVersion === after.specVersion ? undefined : { action: 'reload', slot, from, to }
 }
 

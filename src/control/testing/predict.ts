@@ -1,6 +1,7 @@
 /** Predicts the effect of requests on a fake swarm, and checks that the predictions come true. */
 import { deepStrictEqual } from 'node:assert'
 import { seededRandom } from '../../base/random.ts'
+import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { ForkedStore } from '../prediction/forked-store.ts'
 import { Prediction, type Outcome } from '../prediction/prediction.ts'
@@ -84,8 +85,8 @@ async function settleFully(world: World): Promise<void> {
 interface Slots {
   readonly placed: ReadonlyMap<string, { readonly id: string; readonly nodeId: string }>
   readonly pending: ReadonlyMap<string, string | undefined>
-  /** The node that has the slot's data. */
-  readonly data: ReadonlyMap<string, string>
+  /** The records of the slots' data by ID, which a new service of the same name inherits. */
+  readonly data: ReadonlyMap<string, SlotVolumes>
 }
 
 function observe({ store }: FakeSwarm): Slots {
@@ -94,13 +95,10 @@ function observe({ store }: FakeSwarm): Slots {
     .filter(shouldRun)
     .map((task) => [`${task.serviceId}.${task.slot || task.nodeId}`, task] as const)
   const pending = tasks.filter(([, task]) => isUnassigned(task))
-  const records = store.list('slotVolumes').filter(({ serviceId }) => serviceId !== '')
   return {
     placed: new Map(tasks.filter(([, task]) => !isUnassigned(task))),
     pending: new Map(pending.map(([name, { status }]) => [name, status.err])),
-    data: new Map(
-      records.map(({ serviceId, slot, current }) => [`${serviceId}.${slot}`, current.nodeId]),
-    ),
+    data: new Map(store.list('slotVolumes').map((record) => [record.id, record])),
   }
 }
 
@@ -113,8 +111,9 @@ function actualChanges(before: Slots, after: Slots): string[] {
   for (const [name, reason] of after.pending) {
     if (!before.pending.has(name)) lines.push(`${name}: ${reason}`)
   }
-  for (const [name, nodeId] of before.data) {
-    if ((after.data.get(name) ?? nodeId) !== nodeId) lines.push(`${name}: data left on ${nodeId}`)
+  for (const { id, serviceId, slot, current } of after.data.values()) {
+    const { nodeId } = before.data.get(id)?.current ?? current
+    if (nodeId !== current.nodeId) lines.push(`${serviceId}.${slot}: data left on ${nodeId}`)
   }
   return lines.toSorted()
 }
