@@ -729,6 +729,163 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       wait(12_000),
     ],
   },
+  'a service with data gets a replica per site together with a new contract': {
+    sites: 'aa',
+    events: [
+      ['pause', 'n0'],
+      withData('db', []),
+      wait(600),
+      withData('db', [PER_SITE, 'skein.partition=single:25s']),
+    ],
+  },
+  'a job with data gets a replica per site': {
+    sites: 'aa',
+    events: [['pause', 'n0'], withData('dump', []), wait(600), withData('dump', [PER_SITE])],
+  },
+  'a slot has left its site while its service was not divided by site': {
+    sites: 'aabbc',
+    events: [
+      ['pause', 'n0'],
+      withData('db', ['skein.replicas-per-site=2', 'skein.schedule.after=db'], {
+        volume: undefined,
+      }),
+      withData('dump', [], { mode: 'replicated' }),
+      wait(60),
+      ['leave', 'n2'],
+      ['drain', 'n1'],
+      wait(600),
+      withData('db', ['skein.standby=on'], { parallelism: 2, onFailure: 'pause' }),
+      wait(12_000),
+      withData('db', [
+        PER_SITE,
+        'skein.partition=single:25s',
+        CANARIES_AT_A,
+        'skein.volumes.copy=*/20 * * * * *',
+      ]),
+    ],
+  },
+  'a slot is bound to the site of a volume that it no longer mounts': {
+    sites: 'aabb',
+    events: [
+      withData('db', [], { volume: 'd' }),
+      ['drain', 'n2'],
+      ['drain', 'n0'],
+      withData('db', [], { volume: undefined, avoids: 'n1' }),
+      wait(600),
+      withData('db', ['skein.update.first=node.id==n1', 'skein.standby=5s', PER_SITE]),
+    ],
+  },
+  'slots of two sites have shared a volume while their service was not divided by site': {
+    sites: 'aabbc',
+    events: [
+      withData('app', [PER_SITE], { volume: undefined }),
+      ['drain', 'n5'],
+      withData('app', [], { replicas: 5 }),
+      wait(60),
+      ['rollback', 'app'],
+    ],
+  },
+  'the last node of a site leaves while it holds a lease': {
+    sites: 'aabbc',
+    events: [
+      web({ labels: [PER_SITE, 'skein.partition=single:15s'], order: 'stop-first' }),
+      ['label', 'web'],
+      ['leave', 'n5'],
+    ],
+  },
+  'a primary starts on an empty volume before the leader has ended its pair': {
+    sites: 'aabb',
+    latencyMs: 150,
+    events: [withData('db', ['skein.standby=5s', PER_SITE]), wait(600), ['replace disk', 'n1']],
+  },
+  'the disk is replaced to which the data of an idle slot has moved': onWorkers(
+    withData('db', [MOVE]),
+    wait(600),
+    ['scale', 'db', 0],
+    ['drain', 'n1'],
+    wait(3_000),
+    ['replace disk', 'n2'],
+    ['activate', 'n1'],
+    wait(3_000),
+    ['scale', 'db', 1],
+  ),
+  'a drain is cancelled during a start-first update': {
+    events: [web({ replicas: 7 }), ['update badly', 'web'], ['drain', 'n0']],
+  },
+  "a job has no home, and its volume has the name of a standby's": {
+    sites: 'aabb',
+    events: [
+      ['deploy', { name: 'db' }],
+      ['deploy', { name: 'dump', mode: 'job' }],
+      withData('web', ['skein.standby=5s', PER_SITE], { volume: PER_SLOT }),
+      wait(3_000),
+      withData('dump', [PER_SITE, 'skein.partition=stop:5s', PIN], { volume: PER_SLOT }),
+    ],
+  },
+  'a task is examined just before it may leave a node without its device': {
+    sites: 'aaabb',
+    events: [
+      ['deploy', { name: 'web', labels: ['skein.standby=5s', 'skein.replicas-per-site=2'] }],
+      wait(600),
+      ['drain', 'n1'],
+      wait(12_000),
+      ['plug devices in'],
+      ['deploy', { name: 'guest', awaitsDevice: true }],
+      wait(600),
+      ['unplug device', 'guest'],
+      wait(20_000),
+    ],
+  },
+  'the successor of a running canary fits nowhere': {
+    sites: 'aa',
+    events: [
+      ['deploy', { name: 'app', avoids: 'n2' }],
+      [
+        'deploy',
+        { name: 'app', labels: ['skein.replicas-per-site=2', CANARIES_AT_A], avoids: 'n1' },
+      ],
+      ['reserve', 'app'],
+    ],
+  },
+  'the only canary of a global service fits nowhere': {
+    events: [
+      ['deploy', { name: 'db', reserves: 'host port', replicas: 2 }],
+      wait(600),
+      web({ reserves: 'host port', mode: 'global', labels: ['skein.update.first=node.id==n1'] }),
+      wait(600),
+      ['update', 'web'],
+    ],
+  },
+  'the standby of an unreachable primary holds the port that a replica needs': {
+    sites: 'aabb',
+    events: [
+      web({ reserves: 'host port', labels: ['skein.standby=5s', PER_SITE], order: 'stop-first' }),
+      wait(600),
+      ['cut off', 'n1'],
+      web({ reserves: 'host port', replicas: 5, order: 'stop-first' }),
+      wait(70_000),
+    ],
+  },
+  'a service waits for a partner whose download hangs': {
+    events: [
+      ['pause', 'n0'],
+      withData('db', []),
+      withData('app', []),
+      ['update badly', 'db', 2],
+      ['heal'],
+      ['cut uplink', 'n1'],
+      wait(70_000),
+    ],
+  },
+  'another service wins the host port for which an update has chosen a slot': {
+    format: FIRST_FORMAT,
+    events: [
+      ['deploy', { name: 'db', reserves: 'host port', replicas: 6 }],
+      ['deploy', { name: 'app', mode: 'global' }],
+      ['update', 'db'],
+      ['deploy', { name: 'app', reserves: 'host port', mode: 'global' }],
+    ],
+  },
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {

@@ -14,6 +14,7 @@ import type { Service } from '../../../store/tables/services.ts'
 import { slotKey, type Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { isDown, isLost } from '../../model/node-condition.ts'
+import { siteOfSlot } from '../../model/site-slots.ts'
 import { slotKeyOf } from '../../model/slot-index.ts'
 import { isCanaryNode, isOnTrial } from '../../model/canaries.ts'
 import { isDirty } from '../../state/outdated-tasks.ts'
@@ -71,7 +72,8 @@ const CAUSES: Record<string, (stop: Stop) => boolean> = {
   'its node no longer qualifies'({ store, task, service, node }) {
     const isGrouped = groupsOf(store, service).some((g) => g.has(task) && g.nodes.includes(node))
     const isAllowed = allows({ ...service.spec, TaskTemplate: task.spec }, node)
-    return !isGrouped || !isAllowed || !suits({ service, slot: task.slot }, node)
+    const place = { service, slot: task.slot, site: siteOfSlot(store, service, task.slot) }
+    return !isGrouped || !isAllowed || !suits(place, node)
   },
   'its slot is surplus'({ store, task, service }) {
     const { count = 0, has } = groupsOf(store, service).find((group) => group.has(task)) ?? {}
@@ -104,6 +106,12 @@ const CAUSES: Record<string, (stop: Stop) => boolean> = {
     isRollingBack(service) &&
     service.specVersion === store.index &&
     others.some(({ handover }) => handover !== undefined),
+  /** The task may start on the chosen data before the leader has ended the pair. */
+  "an operator's choice of data has ended its pair": ({ store, task, service }) =>
+    recordOf(store, { service, slot: task.slot })?.claims?.some(({ choice }) => choice) === true &&
+    store
+      .find('tasks', 'slot', slotKey(task))
+      .some((other) => isStandby(other) && !shouldRun(other) && other.meta.version === store.index),
   'its job has been run again': ({ task, service }) =>
     task.jobIteration !== undefined && task.jobIteration !== iterationOf(service),
 }
@@ -204,7 +212,13 @@ class AvailabilityOracle {
     const live = store.find('tasks', 'serviceId', service.id).filter(shouldRun)
     // A slot whose new task fits nowhere does not hold up one whose new task does.
     const place = { service, slot: task.slot, site: task.site }
-    const fits = store.list('nodes').some((n) => suits(place, n) && hasCapacity(store, place, n))
+    // Another service may win the capacity in the same pass, as it could in any later one.
+    const earlier = store.list('tasks').filter(({ serviceId, status, meta }) => {
+      return serviceId === service.id || status.state !== 'assigned' || meta.version < store.index
+    })
+    const fits = store
+      .list('nodes')
+      .some((each) => suits(place, each) && hasCapacity(store, place, each, earlier))
     // On a full network, the new task gets the address that the old one is about to give up.
     const isStuck = ({ status: { err } }: Task): boolean =>
       err !== undefined && (fits || err.includes('no free address'))

@@ -13,6 +13,7 @@ import type { Service } from '../../../store/tables/services.ts'
 import { slotVolumesId } from '../../../store/tables/slot-volumes.ts'
 import { slotKey, type Task } from '../../../store/tables/tasks.ts'
 import { isUsable } from '../../model/node-condition.ts'
+import { siteOfSlot } from '../../model/site-slots.ts'
 import { isPlaced, isStandby, shouldRun } from '../../model/task-state.ts'
 import { claimsOf } from '../../volumes/claims.ts'
 import { dataOfRecord } from '../../volumes/slot-data.ts'
@@ -185,8 +186,15 @@ export class DataOracle {
     if (writer === undefined || writer.nodeId === task.nodeId || !this.#lacks(task, writer)) return
     this.#noteEvictions()
     const sinceMs = this.#world.swarm.clock.monotonicMs() - (this.#evictedMs.get(key) ?? -Infinity)
-    if (sinceMs > DECISION_MS && !this.#isReported(task))
+    if (sinceMs > DECISION_MS && !this.#isReported(task) && !this.#wasLostAfterMove(task, writer))
       this.#world.fail(`data: ${key} was moved from ${writer.nodeId} to ${task.nodeId} needlessly`)
+  }
+
+  /** An idle slot's data may have moved to a node whose disk was then replaced. */
+  #wasLostAfterMove(task: Task, writer: Task): boolean {
+    const { current, copies = [] } = this.#recordOf(task) ?? {}
+    const wasMoved = copies.some(({ nodeId, isLeftover }) => isLeftover && nodeId === writer.nodeId)
+    return wasMoved && this.#hasLostDisk && current?.nodeId === task.nodeId
   }
 
   /** Notes the slots that cannot run where they last ran, alone or with their partners. */
@@ -196,7 +204,9 @@ export class DataOracle {
       const node = swarm.store.get('nodes', writer.nodeId)
       const [service] = swarm.store.find('services', 'name', writer.serviceName)
       const canStay = (each: Service): boolean => {
-        const site = isPerSite(swarm.store, each.spec) ? writer.site : undefined
+        // A slot returns to its site when its service gets the label again.
+        const bound = (service && siteOfSlot(swarm.store, service, writer.slot)) ?? writer.site
+        const site = isPerSite(swarm.store, each.spec) ? bound : undefined
         const place = { service: each, slot: writer.slot, site }
         return node !== undefined && suits(place, node) && hasCapacity(swarm.store, place, node)
       }

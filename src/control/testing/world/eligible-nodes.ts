@@ -11,7 +11,7 @@ import { holdsResources, type Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { specsInUse } from '../../model/canaries.ts'
 import { meetsConstraintExpressions } from '../../model/constraints.ts'
-import { isStandby, isUnassigned } from '../../model/task-state.ts'
+import { isStandby, isUnassigned, shouldRun } from '../../model/task-state.ts'
 
 const MACVLAN_ADDRESSES = 5
 /** A node's subnet has 29 addresses, and those of tasks that have just ended are used last. */
@@ -35,8 +35,13 @@ export function suits({ service, site }: Place, node: Node): boolean {
 }
 
 /** Whether the slot's task fits on the node. Standbys have to make way for it. */
-export function hasCapacity(store: StoreView, { service, slot }: Place, node: Node): boolean {
-  const holding = store.list('tasks').filter((task) => !isUnassigned(task) && holdsResources(task))
+export function hasCapacity(
+  store: StoreView,
+  { service, slot }: Place,
+  node: Node,
+  tasks: readonly Task[] = store.list('tasks'),
+): boolean {
+  const holding = tasks.filter((task) => !isUnassigned(task) && holdsResources(task))
   const local = holding.filter(({ nodeId }) => nodeId === node.id)
   const others = [...local, ...movingTo(store, node)].filter((task) => {
     return !isStandby(task) && (task.serviceId !== service.id || task.slot !== slot)
@@ -48,7 +53,9 @@ export function hasCapacity(store: StoreView, { service, slot }: Place, node: No
         .map(({ Resources }) => Resources?.Reservations?.[kind] ?? 0)
         .reduce((sum, amount) => sum + amount)
     const needsHostPort = EndpointSpec?.Ports?.some((port) => port.PublishMode === 'host')
-    const replicas = others.filter(({ serviceId }) => serviceId === service.id).length
+    const replicas = others.filter(
+      (task) => task.serviceId === service.id && shouldRun(task),
+    ).length
     return (
       reserved('NanoCPUs') <= nanoCpus &&
       reserved('MemoryBytes') <= memoryBytes &&

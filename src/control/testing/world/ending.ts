@@ -10,14 +10,15 @@ import { slotVolumesId } from '../../../store/tables/slot-volumes.ts'
 import { isTerminal, lacksData, slotKey, type Task } from '../../../store/tables/tasks.ts'
 import { isAllocated } from '../../allocator/endpoints.ts'
 import { isDirty } from '../../state/outdated-tasks.ts'
+import { isCanaryNode, isOnTrial } from '../../model/canaries.ts'
 import { isJob } from '../../model/service-mode.ts'
-import { isStandby, isUnassigned, shouldRun } from '../../model/task-state.ts'
+import { isSingle, isStandby, isUnassigned, shouldRun } from '../../model/task-state.ts'
 import { findNotice } from '../notices.ts'
 import { ownersOf } from '../../model/shared-volumes.ts'
 import { dataNotice } from '../../volumes/volume-notices.ts'
 import { applyEvent, maybeChoose, repair } from './events.ts'
 import { excuseFor, groupsOf, isServed, wantedSlots, type WantedSlot } from './gaps.ts'
-import { hasCapacity, sharers, volumeOf, waitsForData } from './eligible-nodes.ts'
+import { hasCapacity, sharers, suits, volumeOf, waitsForData } from './eligible-nodes.ts'
 import type { World } from './world.ts'
 
 /** Covers the longest wait that a healed swarm has: that of a standby whose partner is silent. */
@@ -107,8 +108,21 @@ async function attendTo(world: World, service: Service, retried: Set<string>): P
   if (updateStatus?.state.endsWith('paused') && !retried.has(id)) {
     retried.add(id)
     await applyEvent(world, ['update', spec.Name])
-  } else if (canary?.state === 'waiting' || canary?.state === 'unmatched')
+  } else if (['waiting', 'unmatched'].includes(canary?.state ?? '') || lacksRoom(world, service))
     await applyEvent(world, ['promote', spec.Name])
+}
+
+/** A canary that fits nowhere proves nothing, so the phase lasts until its promotion is forced. */
+function lacksRoom({ swarm }: World, service: Service): boolean {
+  const { store } = swarm
+  return swarm.tasks(service.id).some((task) => {
+    if (!shouldRun(task) || !isUnassigned(task) || !isOnTrial(service, task)) return false
+    const place = { service, slot: task.slot, site: task.site }
+    return !store.list('nodes').some((node) => {
+      const isCandidate = isCanaryNode(service, node) && [node.id, ''].includes(task.nodeId)
+      return isCandidate && suits(place, node) && hasCapacity(store, place, node)
+    })
+  })
 }
 
 function lastChange({ swarm: { store } }: World): number {
@@ -223,11 +237,14 @@ export async function assertAtRest(world: World): Promise<void> {
   )
   await applyEvent(world, ['restart leader'])
   await world.wait(2_000)
-  const decisions = (): object[] => [
-    ...store.list('services').flatMap((service) => versionsAtRest(world, service)),
-    ...store.list('tasks').map(({ id, nodeId, desiredState }) => ({ id, nodeId, desiredState })),
-    ...store.list('slotVolumes').map(({ id, current }) => ({ id, current })),
-  ]
+  // A removed task is kept until its lease has run out.
+  const leased = store.list('tasks').filter((t) => t.desiredState === 'remove' && isSingle(t))
+  const decisions = (): object[] =>
+    [
+      ...store.list('services').flatMap((service) => versionsAtRest(world, service)),
+      ...store.list('tasks').map(({ id, nodeId, desiredState }) => ({ id, nodeId, desiredState })),
+      ...store.list('slotVolumes').map(({ id, current }) => ({ id, current })),
+    ].filter(({ id }) => !leased.some((task) => task.id === id))
   const before = decisions()
   await world.wait(REST_MS)
   deepStrictEqual(decisions(), before, 'convergence: the leader keeps changing its decisions')
@@ -242,7 +259,7 @@ export async function assertAtRest(world: World): Promise<void> {
 }
 
 /** A service's objects may only be rewritten at rest to record the regular copies of its data. */
-function versionsAtRest({ swarm }: World, service: Service): object[] {
+function versionsAtRest({ swarm }: World, service: Service): { id: string; version: number }[] {
   const { store } = swarm
   const records = store.find('slotVolumes', 'serviceId', service.id)
   // A service that no longer mounts a volume keeps its record, which follows the others' copies.

@@ -131,6 +131,16 @@ const EXCUSES: Record<string, Excuse> = {
     if (slot.slot === 0) return waitsForData(slot.service) && slot.tasks.some(lacksData)
     return record !== undefined && findNotice(store, record, 'volume-missing') !== undefined
   },
+  /** A real node would give up the download, and reject the task. */
+  'its partner is stuck in a download'({ swarm }, { service, tasks }) {
+    const hangs = (task: Task): boolean =>
+      !isUnassigned(task) && swarm.behaviours.get(task.spec.ContainerSpec.Image) === 'wait'
+    return sharers(swarm.store, service).some(({ id, spec }) => {
+      const reason = `waiting for service ${spec.Name}, which shares`
+      const isAwaited = tasks.some(({ status }) => status.err?.startsWith(reason))
+      return isAwaited && swarm.tasks(id).filter(shouldRun).some(hangs)
+    })
+  },
   'no node can take it': (world, slot, isSettled) => !hasDestination(world, slot, isSettled),
 }
 
@@ -143,11 +153,15 @@ function hasDestination(...[world, slot, isSettled]: Parameters<Excuse>): boolea
   const { store, unreachable } = world.swarm
   const { service, tasks } = slot
   const isCanary = tasks.some((task) => isUnassigned(task) && isOnTrial(service, task))
+  // A standby does not make way while its primary is unreachable, because it may have to take over.
+  const load = store.list('tasks').map((task) => {
+    const { standby, ...ordinary } = task
+    return standby !== undefined && unreachable.has(standby.partnerNodeId) ? ordinary : task
+  })
   const usable = slot.nodes.filter((node) => {
     const isAllowed = !isCanary || isCanaryNode(service, node)
-    return (
-      isAllowed && isUsable(node) && !unreachable.has(node.id) && hasCapacity(store, slot, node)
-    )
+    const isUp = isUsable(node) && !unreachable.has(node.id)
+    return isAllowed && isUp && hasCapacity(store, slot, node, load)
   })
   const open = usable.filter((node) => node.spec.Availability === 'active' && isSettled(node))
   const { spec: TaskTemplate = promotedService(service).spec.TaskTemplate } = tasks.at(-1) ?? {}
