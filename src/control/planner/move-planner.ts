@@ -23,7 +23,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { Change, StoreView } from '../../store/view.ts'
 import { hasStopped, isDrained, isUp } from '../model/node-condition.ts'
 import { overlaps, sharingGroups, usersOf } from '../model/shared-volumes.ts'
-import { isPending, isUnassigned, shouldRun } from '../model/task-state.ts'
+import { isPending, shouldRun } from '../model/task-state.ts'
 import { formatVolumes } from '../model/task-volumes.ts'
 import type { NodeUsage } from '../plan/node-usage.ts'
 import type { Plan } from '../plan/plan.ts'
@@ -33,7 +33,7 @@ import { changedRecords, withFields } from '../volumes/copy-records.ts'
 import { FAILED_NODES_MAX } from '../volumes/move-steps.ts'
 import { returnWait } from '../volumes/returning-nodes.ts'
 import { dataOfRecord } from '../volumes/slot-data.ts'
-import { liveTasks } from '../volumes/volume-records.ts'
+import { liveTasks, strayTasks } from '../volumes/volume-records.ts'
 
 /** Examines only the nodes whose slots may have to move. */
 export class MovePlanner {
@@ -139,10 +139,10 @@ class MovePass {
   #mustLeave(group: readonly SlotVolumes[]): boolean {
     const { nodeId } = at(group, 0).current
     if (!isUp(this.#plan, nodeId) || group.some((record) => this.#hasStandby(record))) return false
-    const tasks = group.flatMap((record) => liveTasks(this.#plan, record))
     // A task that failed over while the node was down may be writing newer data.
-    if (tasks.some((task) => !isUnassigned(task) && task.nodeId !== nodeId)) return false
+    if (group.some((record) => strayTasks(this.#plan, record).length > 0)) return false
     if (isDrained(this.#plan, nodeId)) return true
+    const tasks = group.flatMap((record) => liveTasks(this.#plan, record))
     return tasks.some((task) => isPending(task) && mustMove(this.#plan, task))
   }
 

@@ -886,6 +886,17 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       ['deploy', { name: 'app', reserves: 'host port', mode: 'global' }],
     ],
   },
+  'an update adds a volume that has to move first, while the old task runs elsewhere': {
+    latencyMs: 150,
+    seed: 731824,
+    events: [
+      ['pause', 'n0'],
+      withData('web', [], { reserves: 'host port' }),
+      ['deploy', { name: 'db', replicas: 2 }],
+      wait(600),
+      withData('db', [MOVE, 'skein.update.first=node.id==n1'], { avoids: 'n1' }),
+    ],
+  },
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {

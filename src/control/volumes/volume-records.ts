@@ -273,10 +273,12 @@ export function liveTasks(plan: Plan, slot: Pick<Task, 'serviceId' | 'slot'>): r
   return plan.slots.get(slot.serviceId, slot.slot)?.live ?? []
 }
 
-/** Returns those that are assigned to another node than the record names. */
+/** Returns those that have mounts, and are assigned to another node than the record names. */
 export function strayTasks(plan: Plan, record: SlotVolumes): Task[] {
   const { nodeId } = record.current
-  return liveTasks(plan, record).filter((task) => !isUnassigned(task) && task.nodeId !== nodeId)
+  return liveTasks(plan, record).filter(
+    (task) => task.spec.ContainerSpec.Mounts && !isUnassigned(task) && task.nodeId !== nodeId,
+  )
 }
 
 /** Writes the data as the record of the task's slot. Returns false if the plan is full. */
