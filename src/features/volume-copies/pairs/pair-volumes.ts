@@ -1,5 +1,6 @@
 /** Runs this node's side of one pair's copies, and guards the pair's volumes. */
 import type { LocalPair, PairCopy } from '../../../agent/standby/interfaces.ts'
+import { delay } from '../../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../../base/errors.ts'
 import { isRolledBackFrom, mismatchText } from '../../../control/volumes/claims.ts'
 import { hostnameOf } from '../../../control/volumes/move-text.ts'
@@ -17,6 +18,7 @@ import { StandbySide } from './standby-side.ts'
 const ANSWER_TIMEOUT_MS = 2_000
 /** A standby that sends heartbeats but does not answer delays a start for this long. */
 const ANSWER_WAIT_MS = 5_000
+const ANSWER_RETRY_MS = 250
 
 export class PairVolumes implements AsyncDisposable {
   readonly data: PairData
@@ -25,7 +27,6 @@ export class PairVolumes implements AsyncDisposable {
   #side: PrimarySide | StandbySide
   /** The volumes that this pair has marked as routine. */
   #routine: readonly string[] = []
-  #unansweredSinceMs: number | undefined
 
   constructor(components: PairComponents & { readonly loops: Loops }, local: LocalPair) {
     this.#components = components
@@ -83,8 +84,8 @@ export class PairVolumes implements AsyncDisposable {
     await data.examine(verified, 'verify')
     const { store, nodeId } = this.#components
     const copied = await this.#askStandby()
-    if (copied === undefined)
-      return waitFor(`node ${hostnameOf(store, data.local.partnerNodeId)} has not answered`, [])
+    // The standby may have taken over in the meantime.
+    if (!this.data.local.isPrimary) return await this.#beforeTrial(names)
     const lossOf = (name: string) => data.lossOf(name) ?? this.#rollbackOf(name, copied)
     const lost = verified.filter((name) => lossOf(name) !== undefined)
     if (lost.length > 0)
@@ -119,29 +120,30 @@ export class PairVolumes implements AsyncDisposable {
   }
 
   /**
-   * Returns the standby's snapshots, which the replica no longer shows, or undefined if the answer
-   * is worth waiting for. The primary never depends on a standby that is silent or broken.
+   * Returns the standby's snapshots, which the replica no longer shows. The primary never depends
+   * on a standby that is silent or broken. It waits here, because a task that waits at the start
+   * gate counts as stuck, which could start a takeover.
    */
-  async #askStandby(): Promise<readonly PairVolume[] | undefined> {
+  async #askStandby(): Promise<readonly PairVolume[]> {
     const { store, mesh, clock, log } = this.#components
-    const { pair, turn, partner, partnerNodeId } = this.data.local
-    if (partner === undefined) this.#unansweredSinceMs = undefined
-    if (partner === undefined || !features(store).laggingReports) return []
-    const request = { pairId: pair.id, turn, body: { type: 'ask' } } as const
-    try {
-      const options = { timeoutMs: ANSWER_TIMEOUT_MS }
-      const answer = await mesh.request(partnerNodeId, PAIR_METHOD, request, options)
-      const snapshots = decodeMessage('snapshots', answer)
-      this.#unansweredSinceMs = undefined
-      return snapshots
-    } catch (error) {
-      if (!isSwarmError(error)) throw error
-      this.#unansweredSinceMs ??= clock.monotonicMs()
-      if (clock.monotonicMs() - this.#unansweredSinceMs < ANSWER_WAIT_MS) return undefined
-      log.warn({ pair: pair.id, err: error }, "starting without the standby's answer")
-      this.#unansweredSinceMs = undefined
-      return []
+    const endMs = clock.monotonicMs() + ANSWER_WAIT_MS
+    while (this.data.local.partner !== undefined && features(store).laggingReports) {
+      const { pair, turn, partnerNodeId } = this.data.local
+      const request = { pairId: pair.id, turn, body: { type: 'ask' } } as const
+      try {
+        const options = { timeoutMs: ANSWER_TIMEOUT_MS }
+        const answer = await mesh.request(partnerNodeId, PAIR_METHOD, request, options)
+        return decodeMessage('snapshots', answer)
+      } catch (error) {
+        if (!isSwarmError(error)) throw error
+        if (clock.monotonicMs() >= endMs) {
+          log.warn({ pair: pair.id, err: error }, "starting without the standby's answer")
+          break
+        }
+      }
+      await delay(clock, ANSWER_RETRY_MS)
     }
+    return []
   }
 
   /** The pair's own record cannot reveal that it was rolled back together with the volume. */

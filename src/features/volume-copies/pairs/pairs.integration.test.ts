@@ -273,9 +273,11 @@ test('a standby that does not answer delays a start only briefly', async (t) => 
   const { pair, a, b } = await setUp(t)
   await a.stop()
   await b.close()
-  t.is(await a.open(), 'waiting for its data: node host-b has not answered')
-  pair.skippedMs += 5_000
+  const skipping = setInterval(() => (pair.skippedMs += 1_000), 10)
+  t.teardown(() => clearInterval(skipping))
+  // A reason to wait would make the task count as stuck.
   t.is(await a.open(), undefined)
+  t.true(pair.skippedMs >= 5_000)
 })
 
 test('after an operator has chosen to start empty, the standby sets its copy aside', async (t) => {
