@@ -55,8 +55,8 @@ export class OutgoingVolume implements AsyncDisposable {
   readonly #scanner: VolumeScanner
   readonly #spoolDirectory: string
   readonly #reserve: DiskReserve
-  /** The file of each chunk that the destination asked for and did not get, by key. */
-  #omitted = new PackedMap<string>()
+  /** The keys of the chunks that the destination asked for and did not get. */
+  #omitted = new PackedMap<true>()
   readonly #spoolOffsets = new PackedMap<number>()
   #spool: FileHandle | undefined
   #spoolBytes = 0
@@ -173,7 +173,7 @@ export class OutgoingVolume implements AsyncDisposable {
       if (keyOf(chunk) === key) {
         keys.push(key)
         end += length
-      } else this.#omitted.set(key, entry.path)
+      } else this.#omitted.set(key, true)
       await slices.maybeYield(length)
     }
     return end === 0 ? undefined : memoryLayer(keys.join(''), bytes.subarray(0, end))

@@ -3,7 +3,6 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { systemClock } from '../../base/clock.ts'
-import { PackedMap } from '../../base/packed-map.ts'
 import { seededRandom } from '../../base/random.ts'
 import { testRequiring } from '../../base/testing/needs.ts'
 import { TEST_SEED } from '../../base/testing/seed.ts'
@@ -126,22 +125,40 @@ rootTest('a directory that is moved after the check still gives a proper tree', 
   t.is(textOf(entries), await volume.scanAfresh())
 })
 
-rootTest(
-  'a chunk that could not be sent is read again, even in an unchanged section',
-  async (t) => {
-    const volume = setUp(t)
+rootTest('every file with a chunk that could not be sent is read again', async (t) => {
+  const volume = setUp(t)
+  fs.writeFileSync(join(volume.root, 'a/b'), 'mb')
+  const scanner = await volume.open()
+  await scanner.scan({ signal })
+  await scanner.invalidate(new Set([keyOf(Buffer.from('mb'))]))
+  await scanner.save()
+  const changes: string[] = []
+  const onChange = (bytes: Buffer) => Promise.resolve(void changes.push(String(bytes)))
+  await (await volume.open()).scan({ signal, onChange })
+  t.deepEqual(changes, ['mb', 'mb'])
+})
+
+rootTest('a changed section is stored as its difference from an earlier one', async (t) => {
+  const volume = setUp(t)
+  for (let number = 0; number < 200; number++)
+    fs.writeFileSync(join(volume.root, `m/f${number}`), String(number))
+  const scanAndSave = async (): Promise<number> => {
     const scanner = await volume.open()
-    await scanner.scan({ signal })
-    const omitted = new PackedMap<string>()
-    omitted.set(keyOf(Buffer.from('mb')), './m/b')
-    await scanner.invalidate(omitted)
+    let readBytes = 0
+    const { entries } = await scanner.scan({ signal, onRead: (bytes) => (readBytes += bytes) })
     await scanner.save()
-    const changes: string[] = []
-    const onChange = (bytes: Buffer) => Promise.resolve(void changes.push(String(bytes)))
-    await (await volume.open()).scan({ signal, onChange })
-    t.deepEqual(changes, ['mb'])
-  },
-)
+    t.is(textOf(entries), await volume.scanAfresh())
+    return readBytes
+  }
+  await scanAndSave()
+  for (const name of ['m/f1', 'm/f150', 'm/f1']) {
+    const { size } = fs.statSync(volume.scanFile)
+    await volume.nextTick()
+    fs.writeFileSync(join(volume.root, name), 'other')
+    t.deepEqual([await scanAndSave(), await scanAndSave()], ['other'.length, 0])
+    t.true(fs.statSync(volume.scanFile).size - size < 1_500)
+  }
+})
 
 test('changes among many files reach a copy, whose other files stay as they are', async (t) => {
   await using nodes = await CopyNodes.start()

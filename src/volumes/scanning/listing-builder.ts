@@ -2,22 +2,20 @@
  * Assembles a scan from the packs of unchanged sections, and from a walk of the other sections. It
  * divides what was walked into new sections, and packs them where that is possible.
  */
-import { randomBytes } from 'node:crypto'
 import { at } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { StepSlices } from '../../base/time-slices.ts'
 import { SMALL_FILE_BYTES, type FileInfo } from '../../host/files/file-inspection.ts'
 import { EntryListBuilder, type EntryList } from './entry-list.ts'
 import type { Entry } from './entry.ts'
+import { pack, unpack, type Pack, type ScannedFile } from './packs.ts'
 import { noteChange, type StoredScan } from './scan-file.ts'
-import { ScannedFiles, isSameScan, pack, unpack } from './scanned-files.ts'
-import type { FileScan, Pack, ScannedFile } from './scanned-files.ts'
+import { ScannedFiles, isSameScan, type FileScan } from './scanned-files.ts'
 import type { TreeChecksum } from './tree-checksum.ts'
 import { rangesOf, type Section } from './tree-sections.ts'
 import { assertFileCount, type FileBatch } from './tree-walk.ts'
 import type { PathRanges } from './walk-order.ts'
 
-const PACK_ID_BYTES = 9
 const FILES_PER_SLICE = 2_000
 
 interface OpenSection {
@@ -27,14 +25,14 @@ interface OpenSection {
   files: number
   dataBytes: number
   isProven: boolean
-  /** False if the result of a walk depends on more than the section's entries. */
-  isIndependent: boolean
+  canBePacked: boolean
 }
 
 interface SectionRules {
   /** A section ends with the batch that gives it this many files. */
   readonly sectionFiles: number
   readonly newChecksum: () => TreeChecksum
+  readonly mayPack: boolean
 }
 
 export interface BuiltListing {
@@ -50,6 +48,7 @@ export class ListingBuilder {
   hasChanges = false
   readonly #before: StoredScan
   readonly #oldSections: readonly Section[]
+  readonly #oldRanges: PathRanges | undefined
   readonly #rules: SectionRules
   /** The pack of each old section that is not walked. */
   readonly #reused: (Pack | undefined)[] = []
@@ -76,7 +75,8 @@ export class ListingBuilder {
     }
     const reusesAny = this.#reused.some((found) => found !== undefined)
     const isWalked = (_: Section, range: number): boolean => this.#reused[range] === undefined
-    this.ranges = reusesAny ? rangesOf(sections, isWalked) : undefined
+    this.#oldRanges = rangesOf(sections, isWalked)
+    this.ranges = reusesAny ? this.#oldRanges : undefined
   }
 
   /** The proofs of the sections must have just been checked. */
@@ -112,7 +112,7 @@ export class ListingBuilder {
     const section = (this.#open ??= this.#beginSection(batch.prefix + at(batch.files, 0).name))
     section.checksum.add(batch)
     section.files += batch.files.length
-    section.isIndependent &&= batch.files.every((file) => isSelfContained(file))
+    section.canBePacked &&= batch.files.every((file) => isSelfContained(file))
   }
 
   /** `scan` is undefined if the file has vanished. */
@@ -155,27 +155,30 @@ export class ListingBuilder {
   #beginSection(start: string): OpenSection {
     if (this.ranges !== undefined) this.#assertContinues(start)
     const checksum = this.#rules.newChecksum()
-    const flags = { isProven: true, isIndependent: true }
+    const flags = { isProven: true, canBePacked: this.#rules.mayPack }
     return { start, checksum, scans: [], files: 0, dataBytes: 0, ...flags }
   }
 
   #endSection(): void {
     if (this.#open === undefined) return
-    const { start, checksum, scans, files, dataBytes, isProven, isIndependent } = this.#open
+    const { start, checksum, scans, files, dataBytes, isProven, canBePacked } = this.#open
     this.#open = undefined
     const blocks = this.#entries.cut()
     const proof = isProven ? checksum.finish() : undefined
-    // A pack is written as a whole, but only the changed segments of a file outside one.
-    if (proof !== undefined && isIndependent && dataBytes <= files * SMALL_FILE_BYTES) {
-      const packId = randomBytes(PACK_ID_BYTES).toString('base64')
-      this.#packs.set(packId, pack(packId, blocks, scans))
-      this.#sections.push({ start, proof, packId })
+    // A large file is cheaper to store on its own, because only its changed segments are written.
+    if (proof !== undefined && canBePacked && dataBytes <= files * SMALL_FILE_BYTES) {
+      const { packId = '' } = this.#oldSections[this.#oldRanges?.indexOf(start) ?? 0] ?? {}
+      const packed = pack(blocks, scans, this.#before.packs.get(packId))
+      this.#packs.set(packed.id, packed)
+      this.#sections.push({ start, proof, packId: packed.id })
       this.hasChanges = true
       return
     }
     this.#sections.push({ start, proof })
-    for (const [inode, scan] of scans) {
-      const old = this.#before.files.get(inode)
+    for (const [inode, found] of scans) {
+      const [old, earlier] = [this.#before.files.get(inode), this.#files.get(inode)]
+      // If a file was moved and seen twice, it is unknown which content the caller has kept.
+      const scan = earlier === undefined || isSameScan(found, earlier) ? found : { segments: [] }
       this.#files.set(inode, scan)
       if (isSameScan(scan, old)) continue
       noteChange(this.#before, inode, old)

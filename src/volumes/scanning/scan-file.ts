@@ -20,8 +20,9 @@ import { bootId } from '../../host/process-identity.ts'
 import type { Digest } from '../../image/oci/digest.ts'
 import type { StoredText } from './entry-list.ts'
 import { linesOf } from './lines.ts'
-import { ScannedFiles, unpack } from './scanned-files.ts'
-import type { FileScan, Pack, ScannedSegment } from './scanned-files.ts'
+import { applyDifference, baseIdOf, mapTexts, storedBytes, storedForms, unpack } from './packs.ts'
+import type { Pack, PackTexts } from './packs.ts'
+import { ScannedFiles, type FileScan, type ScannedSegment } from './scanned-files.ts'
 import { byIndex } from './segments.ts'
 import { CHECKSUM_KEY_BYTES } from './tree-checksum.ts'
 import type { Section } from './tree-sections.ts'
@@ -33,8 +34,8 @@ const APPENDED = { filesMax: 10_000, lengthMax: 4 << 20 }
 const FORMAT = ' 3'
 const PACK_PREFIX = 'pack:'
 const BASE64_GROWTH = 4 / 3
-/** Allows for the other fields of a block, including two ordinary paths. */
-const BLOCK_JSON_BYTES = 1_024
+/** Allows for the other fields of a pack, including a few ordinary paths. */
+const PACK_JSON_BYTES = 2_048
 
 /** A number stands for the segment with that index in the file's previous line. */
 type Line = readonly [
@@ -43,7 +44,7 @@ type Line = readonly [
 ]
 
 /** A pack, with base64 in place of its buffers. */
-type PackLine = readonly [name: string, pack: Pack]
+type PackLine = readonly [name: string, pack: PackTexts]
 
 /** What a copy needs to know about a volume that it does not have to send or receive. */
 export interface VolumeSummary {
@@ -91,10 +92,14 @@ export function emptyScan(): StoredScan {
 export async function loadScan(path: string, sections: readonly Section[]): Promise<StoredScan> {
   const files = new ScannedFiles()
   const packs = new Map<string, Pack>()
-  const wanted = new Set(sections.map(({ packId }) => packId))
+  const wanted = new Set(sections.flatMap(({ packId = '' }) => [packId, baseIdOf(packId)]))
   const found = await readScan(path, bootId() + FORMAT, (line) => {
     if (isPackLine(line)) {
-      if (wanted.has(line[1].id)) packs.set(line[1].id, decodePack(line))
+      const [, { id }] = line
+      const base = packs.get(baseIdOf(id))
+      if (!wanted.has(id)) return
+      if (id === baseIdOf(id)) packs.set(id, decodePack(line))
+      else if (base !== undefined) packs.set(id, applyDifference(decodePack(line), base))
       return
     }
     const [inode, scan] = line
@@ -125,6 +130,8 @@ export async function loadScannedStamps(path: string): Promise<PackedMap<string>
   try {
     // A device may get another number at each boot.
     await readScan(path, undefined, (line) => {
+      // Most files of a difference are in its base too.
+      if (isPackLine(line) && line[1].id !== baseIdOf(line[1].id)) return
       for (const [key, { stamp = '' }] of isPackLine(line) ? unpack(decodePack(line)) : [line])
         stamps.set(key.replace(/^\d+:/, ''), stamp)
     })
@@ -184,7 +191,7 @@ function maybeAppend(path: string, scan: StoredScan): boolean {
     if (file !== undefined) text += `${JSON.stringify(lineOf(inode, file, old))}\n`
     if (text.length > APPENDED.lengthMax) return false
   }
-  for (const pack of packs.values()) {
+  for (const pack of storedForms(packs.values())) {
     if (!saved.packIds.has(pack.id)) text += encodePack(pack)
     if (text.length > APPENDED.lengthMax) return false
   }
@@ -196,7 +203,7 @@ function maybeAppend(path: string, scan: StoredScan): boolean {
     if (isDiskFullError(error)) return false
     throw error
   }
-  const packIds = new Set(packs.keys())
+  const packIds = new Set(storedForms(packs.values()).map(({ id }) => id))
   scan.saved = { stamp: stampOf(statSync(path)), sizeBytes, outdated: new Map(), packIds }
   return true
 }
@@ -217,29 +224,24 @@ function isPackLine(line: Line | PackLine): line is PackLine {
   return line[0].startsWith(PACK_PREFIX)
 }
 
-function encodePack({ id, blocks, files }: Pack): string {
+function encodePack({ id, blocks, files }: PackTexts): string {
   const pack = { id, blocks: blocks.map((block) => toBase64(block)), files: toBase64(files) }
   return `${JSON.stringify([PACK_PREFIX + id, pack])}\n`
-}
-
-function decodePack([, { id, blocks, files }]: PackLine): Pack {
-  return { id, blocks: blocks.map((block) => fromBase64(block)), files: fromBase64(files) }
 }
 
 function toBase64(text: StoredText): object {
   return { ...text, stored: text.stored.toString('base64') }
 }
 
-function fromBase64<T extends StoredText>(text: T): T {
-  return { ...text, stored: Buffer.from(String(text.stored), 'base64') }
+function decodePack([, pack]: PackLine): PackTexts {
+  return mapTexts(pack, ({ stored }) => Buffer.from(String(stored), 'base64'))
 }
 
 /** A generous estimate of the size of a scan's lines. */
 function jsonBytesMax({ files, packs }: StoredScan): number {
   let bytes = files.jsonBytesMax
-  for (const pack of packs.values())
-    for (const { stored } of [...pack.blocks, pack.files])
-      bytes += Math.ceil(stored.length * BASE64_GROWTH) + BLOCK_JSON_BYTES
+  for (const pack of storedForms(packs.values()))
+    bytes += Math.ceil(storedBytes(pack) * BASE64_GROWTH) + PACK_JSON_BYTES
   return bytes
 }
 
@@ -253,7 +255,7 @@ function* encodeScan({ key, files, packs }: StoredScan): Generator<string> {
     text = ''
   }
   yield text
-  for (const pack of packs.values()) yield encodePack(pack)
+  for (const pack of storedForms(packs.values())) yield encodePack(pack)
 }
 
 export function saveSummary(path: string, stored: StoredSummary): Promise<void> {

@@ -6,26 +6,25 @@
  * when it was last read (`settling.ts`). Other files are read again (`file-reading.ts`).
  */
 import { randomBytes } from 'node:crypto'
-import { defined } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import type { PackedMap } from '../../base/packed-map.ts'
 import { StepSlices } from '../../base/time-slices.ts'
 import { SMALL_FILE_BYTES, type FileInfo } from '../../host/files/file-inspection.ts'
 import type { EntryList } from './entry-list.ts'
 import { readLargeFile, readSegments, readSmallFile } from './file-reading.ts'
 import type { ClonedFile, ReadingOptions, ReadingPass } from './file-reading.ts'
 import { ListingBuilder } from './listing-builder.ts'
+import { pack, unpack, type Pack } from './packs.ts'
 import { loadScan, loadSummary, noteChange, saveScan, saveSummary } from './scan-file.ts'
 import type { StoredScan, StoredSummary, VolumeSummary } from './scan-file.ts'
-import { unpack, type FileScan, type ScannedSegment } from './scanned-files.ts'
+import type { FileScan, ScannedSegment } from './scanned-files.ts'
 import { SEGMENT_BYTES, byIndex, chunksOf, type Segment } from './segments.ts'
 import { NO_CUTOFF_NS, Settling, aheadOf, markedStamp } from './settling.ts'
 import { toNanoseconds, tracksWrites, type IsAhead } from './settling.ts'
 import { CHECKSUM_KEY_BYTES, TreeChecksum } from './tree-checksum.ts'
 import { inodeKey, listTree } from './tree-listing.ts'
 import type { ListOptions, Segments, TreeCounts } from './tree-listing.ts'
-import { checkSections, rangesOf, type Section } from './tree-sections.ts'
+import { checkSections, type Section } from './tree-sections.ts'
 import type { FileBatch } from './tree-walk.ts'
 
 const FILES_PER_SLICE = 2_000
@@ -43,7 +42,7 @@ export interface CheckOptions {
 }
 
 export interface ScanOptions extends ReadingOptions, Pick<CheckOptions, 'isUrgent'> {
-  /** Receives every entry, so no section is skipped. */
+  /** Receives every entry, so no section is skipped or packed. */
   readonly onEntry?: ListOptions['onEntry']
   /** Set if the last call of `isUnchanged` is recent enough to tell which sections have changed. */
   readonly followsCheck?: boolean
@@ -174,28 +173,35 @@ export class VolumeScanner {
     })
   }
 
-  /** Makes the next scan report some chunks as changed. `paths` has the file of each, by key. */
-  async invalidate(paths: PackedMap<string>): Promise<void> {
-    if (paths.size === 0 || this.#stored === undefined) return
-    const { files, packs } = this.#stored
-    const ranges = defined(
-      rangesOf(this.#sections, () => true),
-      'the sections of a scan',
-    )
-    const affected = new Set(Iterator.from(paths).map(([, path]) => ranges.indexOf(path)))
-    this.#sections = this.#sections.map((section, range) => {
-      if (!affected.has(range)) return section
-      const found = packs.get(section.packId ?? '')
-      for (const [inode, scan] of found ? unpack(found) : []) files.set(inode, scan)
-      return { start: section.start }
-    })
+  /** Makes the next scan report the segments that contain these chunks as changed. */
+  async invalidate(keys: Pick<ReadonlySet<string>, 'size' | 'has'>): Promise<void> {
+    const stored = this.#stored
+    if (keys.size === 0 || stored === undefined) return
     const slices = new StepSlices(FILES_PER_SLICE)
-    for (const [inode, { segments }] of files) {
-      await slices.maybeYield()
-      const kept = segments.filter((each) => !chunksOf(each).some(({ key }) => paths.has(key)))
-      if (kept.length < segments.length) files.set(inode, { segments: kept })
+    const strip = (scan: FileScan): FileScan => {
+      const kept = scan.segments.filter((each) => !chunksOf(each).some(({ key }) => keys.has(key)))
+      return kept.length === scan.segments.length ? scan : { segments: kept }
     }
-    this.#stored.saved = undefined
+    for (const [inode, scan] of stored.files) {
+      await slices.maybeYield()
+      const stripped = strip(scan)
+      if (stripped === scan) continue
+      noteChange(stored, inode, scan)
+      stored.files.set(inode, stripped)
+    }
+    const [sections, packs]: [Section[], Map<string, Pack>] = [[], new Map()]
+    for (const { start, proof, packId = '' } of this.#sections) {
+      const old = stored.packs.get(packId)
+      const files = old === undefined ? [] : unpack(old)
+      const stripped = files.map(([inode, scan]) => [inode, strip(scan)] as const)
+      const isSame = stripped.every(([, scan], index) => scan === files[index]?.[1])
+      const packed = old && !isSame ? pack(old.blocks, stripped, old) : old
+      if (packed !== undefined) packs.set(packed.id, packed)
+      sections.push({ start, proof: old && isSame ? proof : undefined, packId: packed?.id })
+      await slices.maybeYield(files.length)
+    }
+    this.#sections = sections
+    this.#stored = { ...stored, packs }
     this.#isScanSaved = false
   }
 
@@ -263,7 +269,8 @@ export class VolumeScanner {
   async #walk(sections: readonly Section[], update: Update): Promise<Listing> {
     const { cutoffNs, isAhead, pass, signal } = update
     const newChecksum = (): TreeChecksum => new TreeChecksum(cutoffNs, isAhead, this.#key)
-    const rules = { newChecksum, sectionFiles: this.#options.sectionFiles ?? SECTION_FILES }
+    const { sectionFiles = SECTION_FILES } = this.#options
+    const rules = { newChecksum, sectionFiles, mayPack: update.onEntry === undefined }
     const builder = await ListingBuilder.create(await this.#load(), sections, rules)
     const checksum = newChecksum()
     const stampOf = (file: FileInfo): string => markedStamp(file, isAhead(file))
