@@ -73,11 +73,6 @@ export class BuildImages {
     return { platform: image.platform, config, layers }
   }
 
-  /** Prepares for a new layer, so that `add` need not wait for an unpacker to start. */
-  expectLayer(): Disposable {
-    return this.#components.parts.layers.expectLayer()
-  }
-
   /**
    * Stores an image, with an index if it has several variants, and publishes its names. The same
    * variants always get the same digest.

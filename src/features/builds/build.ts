@@ -48,7 +48,7 @@ interface BuildComponents extends ImageSources {
 
 type Bases = ReadonlyMap<Source, BaseImage>
 
-export class Build implements Disposable {
+export class Build {
   /** The IDs of the images in Buildah's storage that the build has used so far. */
   readonly used = new Set<string>()
   /** Whether Buildah may have written to a cache mount. */
@@ -57,7 +57,6 @@ export class Build implements Disposable {
   readonly #request: BuildRequest
   readonly #bases: BaseImages
   readonly #fileHashes = new Map<string, Promise<string>>()
-  #unpacker: Disposable | undefined
 
   constructor(components: BuildComponents, request: BuildRequest) {
     this.#components = components
@@ -92,10 +91,6 @@ export class Build implements Disposable {
     const { origins } = rewritten
     const config = finishConfig(await storage.config(id), { stage, origins, platform, labels })
     return { platform, config, layers }
-  }
-
-  [Symbol.dispose](): void {
-    this.#unpacker?.[Symbol.dispose]()
   }
 
   #rewrite(
@@ -239,7 +234,6 @@ export class Build implements Disposable {
     const security = await securityOptions(confinement, workDirectory)
     const log = new BuildLog({ plan, origins, bases, onOutput, onCacheHit })
     const { proxies } = plan
-    this.#unpacker ??= this.#components.images.expectLayer()
     try {
       await buildah.run(buildArguments(this.#request, plan.unusedArgs, files, security), {
         signal,

@@ -158,7 +158,7 @@ export class NodeBuilder implements Builder {
     const signal = AbortSignal.any([request.signal, guard.signal])
     const { confinement = {} } = this.#components.runtimes?.builtin.capabilities.security ?? {}
     const components = { ...this.#components, ...job, buildah, cache, guard, confinement }
-    using build = new Build(components, { ...request, signal })
+    const build = new Build(components, { ...request, signal })
     this.#isStorageBusy = true
     try {
       const variants: PlainImage[] = []

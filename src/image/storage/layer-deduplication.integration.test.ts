@@ -47,7 +47,7 @@ test('layers from an older release are indexed in place, and their blobs are del
   const files = new Map<string, number>()
   for (const name of readdirSync(`${path}/layers`)) {
     const layer = `${path}/layers/${name}`
-    for (const file of INDEX_FILES) rmSync(`${layer}/${file}`)
+    for (const file of Object.keys(INDEX_FILES)) rmSync(`${layer}/${file}`)
     const { tarBytes, ...marker } = JSON.parse(readFileSync(`${layer}/layer.json`, 'utf8'))
     t.is(typeof tarBytes, 'number')
     writeFileSync(`${layer}/layer.json`, JSON.stringify(marker))

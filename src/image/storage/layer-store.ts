@@ -32,8 +32,8 @@ import { syncPath, writeFileDurably } from '../../base/durable-file.ts'
 import { StoredLayer } from '../chunks/stored-layer.ts'
 import { SingleFlight } from '../single-flight.ts'
 import { INDEX_FILES } from '../unpack/protocol.ts'
-import { startUnpacker, unpackLayer, unpackMode } from '../unpack/layer-unpacker.ts'
-import type { LayerSource, Unpacker, UnpackLimits } from '../unpack/layer-unpacker.ts'
+import { unpackLayer, unpackMode } from '../unpack/layer-unpacker.ts'
+import type { LayerSource, UnpackLimits } from '../unpack/layer-unpacker.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { tryParseJson } from '../../base/json.ts'
 import type { BaseComponents } from '../../base/components.ts'
@@ -89,8 +89,6 @@ export class LayerStore {
   readonly #unverified = new Set<Digest>()
   /** Recently read indexed layers, least recently used first. */
   readonly #cache = new BoundedMap<Digest, Promise<StoredLayer>>(CACHED_LAYERS_MAX)
-  /** Unpackers that are waiting for a layer. */
-  readonly #spares = new Set<Unpacker>()
 
   private constructor(components: Components, directory: string, limits: UnpackLimits) {
     this.#components = components
@@ -216,13 +214,6 @@ export class LayerStore {
     return this.#unpacks.run(`layer ${source.diffId}`, work, signal)
   }
 
-  /** Starts an unpacker ahead of the next layer. Disposal stops it if no layer has used it. */
-  expectLayer(): Disposable {
-    const spare = startUnpacker()
-    this.#spares.add(spare)
-    return { [Symbol.dispose]: () => this.#spares.delete(spare) && spare.child.kill('SIGKILL') }
-  }
-
   /**
    * Indexes a layer that an older release unpacked, using its remaining blob. The unpacked files
    * are not modified. An archive that overwrites its own files cannot be indexed.
@@ -241,7 +232,7 @@ export class LayerStore {
         limits: this.#limits,
       }
       const { tarBytes } = await unpackLayer(this.#components.clock, source, target, signal)
-      for (const name of tarBytes === undefined ? [] : INDEX_FILES) {
+      for (const name of tarBytes === undefined ? [] : Object.keys(INDEX_FILES)) {
         await rename(`${temporary}/${name}`, `${directory}/${name}`)
       }
       const next = { ...marker, ...(tarBytes === undefined ? { needsBlob: true } : { tarBytes }) }
@@ -344,10 +335,7 @@ export class LayerStore {
       await mkdir(`${directory}/${FILES_NAME}`)
       // Use chmod, so that the daemon's umask cannot lock container users out of `/`.
       await chmod(`${directory}/${FILES_NAME}`, FILES_MODE)
-      const [unpacker] = this.#spares
-      if (unpacker !== undefined) this.#spares.delete(unpacker)
       const target = {
-        unpacker,
         directory: `${directory}/${FILES_NAME}`,
         indexDirectory: directory,
         limits: this.#limits,
@@ -368,7 +356,7 @@ export class LayerStore {
         ...(impliedDirectories.length === 0 ? {} : { impliedDirectories }),
       }
       if (tarBytes === undefined) {
-        for (const name of INDEX_FILES) await rm(`${directory}/${name}`)
+        for (const name of Object.keys(INDEX_FILES)) await rm(`${directory}/${name}`)
       }
       await this.#publish(directory, source.diffId, marker)
       const durationMs = Math.round(this.#components.clock.monotonicMs() - startedMs)

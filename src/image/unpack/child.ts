@@ -1,9 +1,10 @@
 /**
  * The unpacker, a short-lived child process. It loads all its modules, chroots into the layer's
  * directory and applies the tar from standard input, so a bug in the path handling cannot escape
- * the layer. `protocol.ts` describes its input and output.
+ * the layer. It takes an `UnpackRequest` as a JSON argument and prints an `UnpackReport` on one
+ * line.
  */
-import { closeSync, openSync, readFileSync, writeFileSync, writeSync } from 'node:fs'
+import { closeSync, openSync, writeFileSync, writeSync } from 'node:fs'
 import { flushCompileCache } from 'node:module'
 import { errorText, isSwarmError, asStorageError, systemErrorCode } from '../../base/errors.ts'
 import { blockingCalls } from '../../host/files/file-calls.ts'
@@ -14,7 +15,7 @@ import { hashUnpackedLayer } from '../chunks/index-builder.ts'
 import { encodeIndex, tarSizeBytes } from '../chunks/layer-index.ts'
 import { encodeLocations } from '../chunks/chunk-locations.ts'
 import { LayerTar, type AppliedTar } from './layer-tar.ts'
-import { REQUEST_DESCRIPTOR, type INDEX_FILES } from './protocol.ts'
+import { INDEX_FILES } from './protocol.ts'
 import type { UnpackRequest, UnpackReport, UnpackSummary } from './protocol.ts'
 
 const SAFE_UMASK = 0o022
@@ -30,20 +31,18 @@ const ARCHIVE_ERRORS: ReadonlySet<string> = new Set([
   'ENOTDIR',
 ])
 
-type IndexFiles = Readonly<Record<(typeof INDEX_FILES)[number], number>>
+function decodeRequest(text: string | undefined): UnpackRequest {
+  // The parent is the same program, so its JSON needs no validation.
+  return JSON.parse(text ?? '') as UnpackRequest
+}
 
-async function unpack(): Promise<UnpackSummary> {
+async function unpack(request: UnpackRequest): Promise<UnpackSummary> {
   process.umask(SAFE_UMASK)
   // Open stdin and flush the compile cache first: no module can be loaded or cached after the
   // chroot.
   const input = process.stdin
   flushCompileCache()
   tuneV8()
-  // The parent is the same program, so its JSON needs no validation.
-  const request = JSON.parse(readFileSync(REQUEST_DESCRIPTOR, 'utf8')) as UnpackRequest
-  const create = (name: string): number =>
-    openSync(`${request.indexDirectory}/${name}`, 'wx+', 0o600)
-  const files = { rest: create('rest'), index: create('index'), places: create('places') }
   // The new root has no /proc, so change into the descriptor directory now and refer to descriptors
   // by relative paths. Each of these paths leads straight into a directory of the layer, so it is
   // still confined by the chroot.
@@ -53,11 +52,11 @@ async function unpack(): Promise<UnpackSummary> {
   const root = request.mode === 'overlay' ? '' : request.directory
   const { isThere: indexOnly } = request
   await using directory = await Directory.openRoot(`${root}/`, calls)
-  const target = { root: directory, metadataFile: files.rest, indexOnly }
+  const target = { root: directory, metadataFile: INDEX_FILES.rest, indexOnly }
   await using layer = new LayerTar(target, request)
   for await (const chunk of input) await layer.push(chunk as Uint8Array)
   const applied = await layer.finish()
-  const tarBytes = writeIndex(applied, request, root, files)
+  const tarBytes = writeIndex(applied, request, root)
   sync(root === '' ? '/' : root)
   return { ...applied.summary, ...(tarBytes === undefined ? {} : { tarBytes }) }
 }
@@ -70,12 +69,11 @@ function writeIndex(
   { chunkInfo }: AppliedTar,
   { diffId }: UnpackRequest,
   root: string,
-  files: IndexFiles,
 ): number | undefined {
   if (chunkInfo === undefined) return undefined
-  if (hashUnpackedLayer(chunkInfo, files.rest, root) !== diffId) return undefined
-  writeFileSync(files.index, encodeIndex(chunkInfo.index))
-  writeFileSync(files.places, encodeLocations(chunkInfo.locations))
+  if (hashUnpackedLayer(chunkInfo, INDEX_FILES.rest, root) !== diffId) return undefined
+  writeFileSync(INDEX_FILES.index, encodeIndex(chunkInfo.index))
+  writeFileSync(INDEX_FILES.places, encodeLocations(chunkInfo.locations))
   return tarSizeBytes(chunkInfo.index)
 }
 
@@ -101,7 +99,7 @@ function failureReport(error: unknown): UnpackReport {
 async function main(): Promise<void> {
   let report: UnpackReport
   try {
-    report = { type: 'done', summary: await unpack() }
+    report = { type: 'done', summary: await unpack(decodeRequest(process.argv.at(-1))) }
   } catch (error) {
     report = failureReport(error)
   }

@@ -10,8 +10,7 @@ import { testRequiring } from '../../base/testing/needs.ts'
 import { sha256, type Digest } from '../oci/digest.ts'
 import { stream, buildTar, temporaryDirectory, type Member } from '../testing/image-fixtures.ts'
 import { startUnpacking } from '../testing/unpack-child.ts'
-import { DEFAULT_UNPACK_LIMITS, startUnpacker, unpackLayer } from './layer-unpacker.ts'
-import type { Unpacker, UnpackLimits } from './layer-unpacker.ts'
+import { DEFAULT_UNPACK_LIMITS, unpackLayer, type UnpackLimits } from './layer-unpacker.ts'
 import type { UnpackReport, UnpackSummary } from './protocol.ts'
 
 /** Declares a test that needs chroot, chown and mknod. */
@@ -49,7 +48,6 @@ async function unpack(
     readonly diffId?: Digest
     readonly digest?: Digest
     readonly signal?: AbortSignal
-    readonly unpacker?: Unpacker
   } = {},
 ): Promise<Outcome> {
   const root = `${directory}/outer/root`
@@ -62,7 +60,7 @@ async function unpack(
   const limits = { ...DEFAULT_UNPACK_LIMITS, ...options.limits }
   const indexDirectory = `${directory}/description`
   mkdirSync(indexDirectory)
-  const target = { directory: root, indexDirectory, limits, unpacker: options.unpacker }
+  const target = { directory: root, indexDirectory, limits }
   try {
     const summary = await unpackLayer(systemClock, source, target, options.signal ?? NEVER_ABORTED)
     return { root, summary }
@@ -98,19 +96,6 @@ rootTest('a tree packed by the system tar is unpacked identically', async (t) =>
   t.is(summary?.entries, 9)
   t.is(listTree(root), listTree(source))
   t.is(readFileSync(`${root}/usr/bin/alias`, 'utf8'), 'tool')
-})
-
-rootTest('an unpacker that was started early is used, or replaced if it has died', async (t) => {
-  await using directory = await temporaryDirectory()
-  const tar = buildTar([{ path: 'file', content: 'x' }])
-  const [waiting, dead] = [startUnpacker(), startUnpacker()]
-  dead.child.kill('SIGKILL')
-  await dead.outcome
-  for (const [name, unpacker] of Object.entries({ waiting, dead })) {
-    const { root } = await unpack(`${directory.path}/${name}`, tar, { unpacker })
-    t.is(readFileSync(`${root}/file`, 'utf8'), 'x')
-  }
-  t.regex((await waiting.outcome).output, /"type":"done"/)
 })
 
 whiteoutTest('whiteouts are converted for overlayfs and hide lower layers only', async (t) => {

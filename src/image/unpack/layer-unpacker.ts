@@ -8,6 +8,7 @@
  */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { createHash } from 'node:crypto'
+import { open, type FileHandle } from 'node:fs/promises'
 import { getCompileCacheDir } from 'node:module'
 import { extname, join } from 'node:path'
 import { isSea } from 'node:sea'
@@ -18,7 +19,7 @@ import { digestFromHex, type Digest } from '../oci/digest.ts'
 import { DiskReserve } from '../storage/disk-reserve.ts'
 import { decompress } from '../archives/decompression.ts'
 import { abortError } from '../single-flight.ts'
-import { REQUEST_DESCRIPTOR, UNPACK_COMMAND } from './protocol.ts'
+import { INDEX_FILES, UNPACK_COMMAND } from './protocol.ts'
 import type { UnpackRequest, UnpackReport, UnpackSummary } from './protocol.ts'
 import { tarEnd, tarHeader, tarPadding } from '../../formats/tar/tar-writer.ts'
 import { WASM_MODULE_PATH } from '../oci/oci-document.ts'
@@ -57,14 +58,6 @@ interface UnpackTarget {
   /** If true, the files already exist and only the index is built. */
   readonly indexOnly?: boolean
   readonly limits: UnpackLimits
-  /** An unused child that has already been started. */
-  readonly unpacker?: Unpacker | undefined
-}
-
-/** A child process that unpacks one layer. */
-export interface Unpacker {
-  readonly child: Child
-  readonly outcome: Promise<ChildOutcome>
 }
 
 /** Limits that a caller, such as a test or a policy, may tighten. */
@@ -90,13 +83,13 @@ export async function unpackLayer(
   signal: AbortSignal,
 ): Promise<UnpackSummary> {
   const reserve = new DiskReserve(target.directory)
-  const { child, outcome } = ifRunning(target.unpacker) ?? startUnpacker()
+  const child = await startChild(source.diffId, target)
   const stop = (): void => void child.kill('SIGKILL')
   const timer = clock.after(UNPACK_TIMEOUT_MS, stop)
   signal.addEventListener('abort', stop, { once: true })
+  const outcome = waitForChild(child)
   try {
     if (signal.aborted) stop()
-    sendRequest(child, source.diffId, target)
     const content = readVerified(source, target.limits.maxBytes)
     const { digest, moduleBytes: sizeBytes } = source
     const subject = `layer ${digest}`
@@ -171,25 +164,9 @@ async function* withHashing(
   }
 }
 
-/** Starts a child, which loads its code and then waits for a layer. */
-export function startUnpacker(): Unpacker {
-  const [program = '', ...args] = childCommand()
-  // Share the daemon's compile cache, since compilation is half of the child's startup time.
-  const cacheDirectory = getCompileCacheDir()
-  const env = cacheDirectory === undefined ? {} : { NODE_COMPILE_CACHE: cacheDirectory }
-  const child = spawn(program, args, { env, cwd: '/', stdio: ['pipe', 'pipe', 'pipe', 'pipe'] })
-  return { child, outcome: waitForChild(child) }
-}
-
-function ifRunning(unpacker: Unpacker | undefined): Unpacker | undefined {
-  const isRunning = unpacker?.child.exitCode === null && unpacker.child.signalCode === null
-  return isRunning ? unpacker : undefined
-}
-
-function sendRequest(child: Child, diffId: Digest, target: UnpackTarget): void {
+async function startChild(diffId: Digest, target: UnpackTarget): Promise<Child> {
   const request: UnpackRequest = {
     directory: target.directory,
-    indexDirectory: target.indexDirectory,
     diffId,
     mode: unpackMode(),
     maxEntries: target.limits.maxEntries,
@@ -197,9 +174,21 @@ function sendRequest(child: Child, diffId: Digest, target: UnpackTarget): void {
     allowDevices: false,
     ...(target.indexOnly && { isThere: true }),
   }
-  const socket = child.stdio[REQUEST_DESCRIPTOR] as Writable
-  // If the child has gone, its outcome gives the reason.
-  socket.on('error', () => {}).end(JSON.stringify(request))
+  const [program = '', ...args] = childCommand()
+  const files: FileHandle[] = []
+  try {
+    for (const name of Object.keys(INDEX_FILES)) {
+      files.push(await open(`${target.indexDirectory}/${name}`, 'wx+', 0o600))
+    }
+    const stdio = ['pipe', 'pipe', 'pipe', ...files.map(({ fd }) => fd)] as const
+    // Share the daemon's compile cache, since compilation is half of the child's startup time.
+    const cacheDirectory = getCompileCacheDir()
+    const env = cacheDirectory === undefined ? {} : { NODE_COMPILE_CACHE: cacheDirectory }
+    const options = { env, cwd: '/', stdio: [...stdio] }
+    return spawn(program, [...args, JSON.stringify(request)], options) as Child
+  } finally {
+    for (const file of files) await file.close()
+  }
 }
 
 function childCommand(): readonly string[] {

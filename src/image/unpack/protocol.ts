@@ -1,16 +1,16 @@
 /**
- * The protocol between the daemon and the unpacker child. The child reads an {@link UnpackRequest}
- * from {@link REQUEST_DESCRIPTOR} and the uncompressed tar from standard input. It prints one
- * {@link UnpackReport} as JSON on standard output.
+ * The protocol between the daemon and the unpacker child. The child receives an
+ * {@link UnpackRequest} as its only argument and the uncompressed tar on standard input. It prints
+ * one {@link UnpackReport} as JSON on standard output.
  */
 import type { ErrorCode } from '../../base/errors.ts'
 import type { Digest } from '../oci/digest.ts'
 
-/** The request is not an argument, so that the child can start before its layer exists. */
-export const REQUEST_DESCRIPTOR = 3
-
-/** The files of a layer's index (`chunks/`): tar metadata, the index and the chunk locations. */
-export const INDEX_FILES = ['rest', 'index', 'places'] as const
+/**
+ * Extra file descriptors that the child inherits for the layer's chunk index (`chunks/`): the tar
+ * metadata, the index and the chunk locations. The keys are the file names on disk.
+ */
+export const INDEX_FILES = { rest: 3, index: 4, places: 5 } as const
 
 /** The first argument that makes the single executable run as the unpacker. */
 export const UNPACK_COMMAND = 'unpack-layer'
@@ -18,8 +18,6 @@ export const UNPACK_COMMAND = 'unpack-layer'
 export interface UnpackRequest {
   /** The layer's directory, which must exist and be empty. */
   readonly directory: string
-  /** The directory in which the child creates the {@link INDEX_FILES}. */
-  readonly indexDirectory: string
   /** Digest of the tar. */
   readonly diffId: Digest
   /** If true, the layer is already unpacked and only the index is built. */
