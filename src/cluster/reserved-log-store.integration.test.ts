@@ -1,16 +1,22 @@
-import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
+import { execFileSync } from 'node:child_process'
+import { mkdtemp, readdir, readFile, rm, statfs, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { silentLogger } from '../base/log.ts'
+import { testRequiring } from '../base/testing/needs.ts'
 import { LevelLogStore } from '../raft/index.ts'
 import { ReservedLogStore } from './reserved-log-store.ts'
 
 const MIB = 1024 ** 2
 
-async function openStore(t: ExecutionContext) {
+async function openStore(t: ExecutionContext, diskMib?: number) {
   const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-reserved-log-'))
   t.teardown(() => rm(dataDirectory, { recursive: true }))
+  if (diskMib !== undefined) {
+    execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${diskMib}m`, 'tmpfs', dataDirectory])
+    t.teardown(() => void execFileSync('umount', ['--lazy', dataDirectory]))
+  }
   const location = join(dataDirectory, 'raft')
   const store = new ReservedLogStore({ location, dataDirectory, log: silentLogger })
   await store.open()
@@ -49,4 +55,14 @@ test('the reserve follows the writes into new files, and a plain store reads the
   const entries = await plain.read(1, 31)
   t.true(entries.every(({ index, data }) => data.length === 300_000 && data.at(-1) === index))
   await plain.close()
+})
+
+testRequiring('root', 'mounts')('a burst on a nearly full disk keeps the reserve', async (t) => {
+  const { location, store, append } = await openStore(t, 16)
+  const { bavail, bsize } = await statfs(location)
+  await writeFile(join(location, '../other'), Buffer.alloc(bavail * bsize - 1.125 * MIB))
+  for (let index = 1; index <= 16; index += 1) await append(index, 64 * 1024)
+  const bytes = await readWriteAheadLog(location)
+  t.true(bytes.length - bytes.findLastIndex((byte) => byte !== 0) > 0.99 * MIB)
+  await store.close()
 })

@@ -58,6 +58,7 @@ export class ReservedLogStore extends LevelLogStore {
   override async open(): Promise<LogContents> {
     const { dataDirectory } = this.#options
     this.#current = undefined
+    this.#writtenBytes = 0
     try {
       if (!isDiskFull(dataDirectory)) {
         const contents = await super.open()
@@ -116,9 +117,12 @@ export class ReservedLogStore extends LevelLogStore {
       }
       const current = this.#current
       if (current.sizeBytes - current.usedBytes >= RESERVED_BYTES + CHECK_BYTES) return
-      const sizeBytes = current.usedBytes + RESERVED_BYTES + 2 * CHECK_BYTES + aheadBytes
+      const sizeBytes = current.usedBytes + RESERVED_BYTES + 2 * CHECK_BYTES
       await using file = await open(path, 'r+')
-      if (await preallocate(file, sizeBytes)) current.sizeBytes = sizeBytes
+      // A nearly full disk may still have room for the reserve itself.
+      if (await preallocate(file, sizeBytes + aheadBytes))
+        current.sizeBytes = sizeBytes + aheadBytes
+      else if (await preallocate(file, sizeBytes)) current.sizeBytes = sizeBytes
     } catch (error) {
       this.#options.log.warn({ err: error }, 'cannot reserve space for the raft log')
     }
