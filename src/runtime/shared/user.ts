@@ -28,6 +28,8 @@ interface UserQuery extends UserFiles {
   readonly user: string
   /** Additional groups, by name or number. */
   readonly groups: readonly string[]
+  /** The home of a numeric user that the image does not list. By default, root has `/root`. */
+  readonly defaultHome?: string
 }
 
 export async function readUserFiles(root: string): Promise<UserFiles> {
@@ -50,7 +52,8 @@ export function resolveUser(query: UserQuery): ContainerUser {
     entry.name === '' || groupPart !== '' ? [] : memberships(entry.name, groups)
   const extraGids = query.groups.map((name) => findGroup(name, groups))
   const additionalGids = [...new Set([gid, ...membershipGids, ...extraGids])]
-  return { uid: entry.uid, gid, additionalGids, home: entry.home }
+  const home = entry.name === '' ? (query.defaultHome ?? entry.home) : entry.home
+  return { uid: entry.uid, gid, additionalGids, home }
 }
 
 function findUser(name: string, entries: readonly PasswdEntry[]): PasswdEntry {

@@ -16,6 +16,7 @@ import { findInRoot, ignoreUnresolved } from '../../../host/files/rooted-files.t
 import { runTool } from '../../../host/run-command.ts'
 import { readUserFiles, resolveUser } from '../../../runtime/shared/user.ts'
 import { findFile, removeExcluded } from '../build-context.ts'
+import { cacheKeyIn } from '../dockerfile/cache-keys.ts'
 import type { NamedDirectory, PlannedMount, PlannedProcess } from '../dockerfile/step-files.ts'
 import { splitAssignment } from '../dockerfile/variables.ts'
 import type { RuntimeCall, RuntimeHooks } from './runtime-hooks.ts'
@@ -117,11 +118,11 @@ export class StepHooks implements RuntimeHooks {
 
   /** Returns the step's process. Like BuildKit, creates its working directory if it is missing. */
   async #prepareProcess(given: SpecProcess, root: string): Promise<SpecProcess> {
-    const planned = this.#options.processes.get(given.args[0] ?? '')
+    const planned = this.#options.processes.get(cacheKeyIn(given.args[0] ?? '') ?? '')
     assert(planned !== undefined, 'every RUN step has been planned')
     const { args, variables, directory: cwd } = planned
     const query = { ...(await readUserFiles(root)), user: planned.user, groups: [] }
-    const { home, ...user } = resolveUser(query)
+    const { home, ...user } = resolveUser({ ...query, defaultHome: '/' })
     await using _ = await findInRoot(root, `${cwd}/.`, {
       followsLast: true,
       async onCreate({ directory, name }) {

@@ -64,7 +64,7 @@ export class StepFiles {
   readonly generated = new Map<string, GeneratedFile>()
   /** Keyed by the target of the placeholder. */
   readonly mounts = new Map<string, PlannedMount>()
-  /** Keyed by the first word of the command that Buildah is given. */
+  /** Keyed by the cache key in the first word of the command that Buildah is given. */
   readonly processes = new Map<string, PlannedProcess>()
   /** Keyed by the cache keys of their steps. */
   readonly destinations = new Map<string, Destination>()
@@ -103,9 +103,9 @@ export class StepFiles {
   /** Returns the command of a RUN, whose first word changes with the rest of `process`. */
   command(process: PlannedProcess): readonly string[] {
     const [program = '', ...rest] = process.args
-    const word = withCacheKey(program, cacheKey(process))
-    this.processes.set(word, process)
-    return [word, ...rest]
+    const key = cacheKey(process)
+    this.processes.set(key, process)
+    return [withCacheKey(program, key), ...rest]
   }
 
   /** Returns the last word of a COPY, which changes with `inputs`. */
