@@ -203,6 +203,11 @@ export class TakeoverRule {
     return nowMs - this.#silentSinceMs
   }
 
+  /** Whether a standby with data still waits to hear its partner for the first time. */
+  isBooting(nowMs: number): boolean {
+    return this.#heard === undefined && nowMs - this.#startedMs < STANDBY_BOOT_WAIT_MS
+  }
+
   /** Whether the caller should probe the network now. It starts after two missed heartbeats. */
   needsProbe(nowMs: number): boolean {
     if (nowMs - (this.#heard?.atMs ?? -Infinity) <= 2 * HEARTBEAT_MS) return false
@@ -353,8 +358,7 @@ export class TakeoverRule {
     if (overdueMs < (waitsLonger ? OLD_COPY_WAIT_MS : 0)) return false
     const partner = this.partner(nowMs)
     if (partner !== undefined) return partner.isCopying !== true || overdueMs >= FINAL_COPY_WAIT_MS
-    const isBooting = this.#heard === undefined && nowMs - this.#startedMs < STANDBY_BOOT_WAIT_MS
-    return !(isBooting && rollsBack) && this.#isMachineGone(nowMs)
+    return !(this.isBooting(nowMs) && rollsBack) && this.#isMachineGone(nowMs)
   }
 
   #isMachineGone(nowMs: number): boolean {

@@ -295,7 +295,19 @@ export class PairSide {
     const role = { turn, isPrimary, verdict, acceptsStale, isPartnerServing, isUnused, isRoutine }
     const isStuck = activity === 'stuck' || this.#isFailing(verdict)
     const { keptVolume } = this.#request ?? {}
-    return { ...role, keptVolume, pair, partnerNodeId, task, activity, isStuck, isStopped, partner }
+    const isBooting = rule.isBooting(nowMs)
+    return {
+      ...role,
+      isBooting,
+      keptVolume,
+      pair,
+      partnerNodeId,
+      task,
+      activity,
+      isStuck,
+      isStopped,
+      partner,
+    }
   }
 
   #taskObstacle(): string | undefined {

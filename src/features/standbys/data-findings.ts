@@ -13,7 +13,7 @@ import {
 import { formatVolumes } from '../../control/model/task-volumes.ts'
 import { REMOVE_KEPT_LABEL } from '../../store/specs/standby.ts'
 import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
-import { OLD_COPY_WAIT_MS } from '../../store/takeover-rule.ts'
+import { OLD_COPY_WAIT_MS, STANDBY_BOOT_WAIT_MS } from '../../store/takeover-rule.ts'
 import { bestSide, isPrimaryConfirmed, type LivePair } from './live-pair.ts'
 import type { Side } from './methods.ts'
 import type { Finding, SlotContext } from './finding.ts'
@@ -26,6 +26,7 @@ export function dataFindings(context: SlotContext, json: StandbyJson, live: Live
   return [
     ...(rollback === undefined ? [] : rollbackFindings(context, json, live, rollback)),
     ...oldCopyFindings(json, live, rollback),
+    ...bootFindings(json, live),
     ...keptFindings(context, json, live),
     ...removalFindings(context, live),
   ]
@@ -94,8 +95,8 @@ function oldCopyFindings(json: StandbyJson, live: LivePair, rollback?: Rollback)
     return [{ Kind, Reason, Advice: `bring ${Node} back with its disk as soon as you can` }]
   }
   const { side } = live.standby
-  const isLost = live.primary.isSilent ? !isPrimaryConfirmed(live) : json.PrimaryState === 'stopped'
-  if (!isLost || side?.isCopyOld !== true || json.State === 'not ready') return []
+  if (!isPrimaryLost(json, live) || side?.isCopyOld !== true || json.State === 'not ready')
+    return []
   const age = seconds === undefined ? 'of unknown age' : `${ageText(seconds * 1000)} old`
   return [
     {
@@ -103,11 +104,31 @@ function oldCopyFindings(json: StandbyJson, live: LivePair, rollback?: Rollback)
       Reason:
         `${Name} may not be running, and the copy on ${Node} is ${age}, ` +
         `so it waits ${ageText(OLD_COPY_WAIT_MS)} longer for ${Primary} before it starts`,
-      Advice:
-        `bring ${Primary} back, or run on ${Node}: skein task take-over ${shellWord(Name)} to ` +
-        `start now, or skein task hold ${shellWord(Name)} to keep waiting`,
+      Advice: waitAdvice(json),
     },
   ]
+}
+
+function bootFindings(json: StandbyJson, live: LivePair): Finding[] {
+  const { side } = live.standby
+  const isWaiting = side?.isBooting === true && side.isCopyOld !== true && json.State === 'ready'
+  if (!isWaiting || !isPrimaryLost(json, live)) return []
+  const Reason =
+    `${json.Name} may not be running, and the daemon on ${json.Node} has not heard from ` +
+    `${json.Primary} since it started, so it waits ${ageText(STANDBY_BOOT_WAIT_MS)} from then ` +
+    'before it takes over'
+  return [{ Kind: 'standby-unready', Reason, Advice: waitAdvice(json) }]
+}
+
+function isPrimaryLost({ PrimaryState }: StandbyJson, live: LivePair): boolean {
+  return live.primary.isSilent ? !isPrimaryConfirmed(live) : PrimaryState === 'stopped'
+}
+
+function waitAdvice({ Name, Node, Primary }: StandbyJson): string {
+  return (
+    `bring ${Primary} back, or run on ${Node}: skein task take-over ${shellWord(Name)} to ` +
+    `start now, or skein task hold ${shellWord(Name)} to keep waiting`
+  )
 }
 
 /** Once the leader has recorded a kept volume, managers report it as `volume-moved` instead. */

@@ -56,6 +56,7 @@ export const SIDES_METHOD = meshMethod({
         keptAs,
         removal: absentOr(text),
         isCopyOld: absentOr(z.boolean()),
+        isBooting: absentOr(z.boolean()),
         isPartnerServing: absentOr(z.boolean()),
         rollback: absentOr(rollback),
       }),

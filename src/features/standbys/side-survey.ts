@@ -65,6 +65,7 @@ export class SideSurvey {
       keptAs: (copy.keptAs ?? []).slice(-KEPT_MAX),
       removal: copy.removal && shorten(copy.removal),
       isCopyOld: copy.isOld,
+      isBooting: state.isBooting === true && copy.state === 'current',
       isPartnerServing: state.isPartnerServing,
       rollback: state.rollback && {
         ...state.rollback,

@@ -16,6 +16,8 @@ import { dataFindings } from './data-findings.ts'
 import type { Finding, SlotContext } from './finding.ts'
 import { bestSide, isPrimaryConfirmed, type LivePair } from './live-pair.ts'
 
+const FULL_DISK_ADVICE = 'free some space on that node; the copy is retried within 5 minutes'
+
 export interface SlotReport {
   readonly standby: StandbyJson
   readonly problems: readonly TracedProblem[]
@@ -173,7 +175,7 @@ function readinessFindings(
       return {
         Kind: 'standby-copy-failing',
         Reason: `${subject} is not getting new copies: ${error}`,
-        Advice,
+        Advice: error.includes('not enough disk space') ? FULL_DISK_ADVICE : Advice,
       }
     })
   return [...(State === 'not ready' ? [unready] : []), ...failing]

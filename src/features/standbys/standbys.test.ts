@@ -276,6 +276,23 @@ test('an old copy is a problem once the primary is lost, and after the takeover'
   t.true((await status({ b: { ...PRIMARY, turn: 1, rollback } })).includes('standby-copy-old'))
 })
 
+test('a standby that waits after its start says so once the primary is lost', async (t) => {
+  const { status, watch } = site()
+  const b = { ...WAITING, isBooting: true }
+  t.deepEqual((await status({ a: PRIMARY, b })).slice(1), [])
+  t.deepEqual((await status({ b })).slice(1), ['standby-unready'])
+  const { Reason, Advice } = at(watch.report().problems, 0)
+  t.regex(Reason, /host-b has not heard from host-a since it started, so it waits 5m/)
+  t.regex(Advice, /run on host-b: skein task take-over web.1 to start now/)
+})
+
+test('a copy that fails on a full disk says when it is retried', async (t) => {
+  const { status, watch } = site()
+  const copyError = 'node host-b: not enough disk space: the copy needs 58MB, and 36MB is free'
+  await status({ a: { ...PRIMARY, copyError }, b: WAITING })
+  t.regex(at(watch.report().problems, 0).Advice, /^free some space .* within 5 minutes$/)
+})
+
 test('a copy from before the clock went back has an unknown age', async (t) => {
   const { status, watch } = site()
   const lines = await status({ b: { ...WAITING, isCopyOld: true, copyAgeMs: undefined } })
