@@ -276,7 +276,7 @@ export class Planner {
       case 'tasks':
         this.#onTask(before, after, nowMs)
         this.#recheckIfDown(after?.nodeId)
-        this.#markPartnersIfRemoved(after)
+        this.#onPairChange(before, after)
         return
       case 'services':
         this.#onService(id, before, after)
@@ -351,12 +351,17 @@ export class Planner {
     if (hasNode) this.observations.delayAddressReuse(before)
   }
 
-  /** A removed pair leaves its record unchanged, but no longer binds the slot's partners. */
-  #markPartnersIfRemoved(task: Task | undefined): void {
-    if (task?.standby === undefined || task.desiredState !== 'remove') return
+  /** A pair binds the other users of its volumes, and can change while its record does not. */
+  #onPairChange(before: Task | undefined, after: Task | undefined): void {
+    const task = after ?? before
+    if (task === undefined || (before?.standby ?? after?.standby) === undefined) return
+    const isSame = isDeepStrictEqual(before?.standby, after?.standby)
+    if (isSame && before?.desiredState === after?.desiredState) return
     const id = slotVolumesId(task.serviceName, task.slot)
     const record = this.#components.store.get('slotVolumes', id)
-    this.#markMounting(record?.current.volumes ?? [], record?.site)
+    if (record === undefined) return
+    this.#markMounting(record.current.volumes, record.site)
+    this.#reports.mark(record.current.volumes)
   }
 
   /** A returning node may report before the next sweep, and its tasks must not count as lost. */

@@ -1,6 +1,7 @@
 /** Brings the slots' records into line with the volumes that nodes report. */
 import { isDeepStrictEqual } from 'node:util'
 import { withoutUndefined } from '../../base/without-undefined.ts'
+import { nameBeforeKept } from '../../store/specs/local-volume.ts'
 import { includes } from '../../store/specs/volume-version.ts'
 import {
   slotVolumesId,
@@ -80,7 +81,15 @@ export class ReportPlanner {
   }
 
   #markRecords(records: readonly (SlotVolumes | undefined)[]): void {
-    for (const record of records) this.mark(record?.current.volumes ?? [])
+    for (const record of records) {
+      if (record === undefined) continue
+      const { current, standbyNodeId } = record
+      this.mark(current.volumes)
+      if (standbyNodeId === undefined) continue
+      // A volume that the standby has set aside may only now count as the slot's.
+      for (const { name } of this.#store.find('volumes', 'nodeId', standbyNodeId))
+        if (current.volumes.includes(nameBeforeKept(name) ?? '')) this.#marked.add(name)
+    }
   }
 
   /** A record does not follow its volumes to another node while a task or a pair is using them. */
