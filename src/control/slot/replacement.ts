@@ -8,6 +8,7 @@
  * advance it. Its state is derived from the tasks, so a new leader continues where the last
  * stopped.
  */
+import { wantsStandby } from '../../store/specs/standby.ts'
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import { compareTaskStates, isTerminal, type Task } from '../../store/tables/tasks.ts'
 import { isUnassigned, isUnplaced } from '../model/task-state.ts'
@@ -122,14 +123,15 @@ function rebalancePreparation(
 
 /**
  * Returns from when on the successor can take over, which is infinity while it is being prepared. A
- * drain empties its node even if a task has nowhere to go. Only a second attempt gets some time,
- * because the node of the first may soon be available again.
+ * drain empties its node even if a task has nowhere to go. It gets some time only if the node of an
+ * earlier attempt may soon be available again, or if one of the service's standbys may make room.
  */
 export function whenReady(slot: SlotFacts, { cause, successor }: Preparation): number {
   const { status, desiredState, predecessor } = successor
   if (cause === 'drain' && isUnplaced(successor)) {
     const isRetry = slot.tasks.some((t) => t !== successor && t.predecessor === predecessor)
-    return isRetry ? slot.startByMs(successor) : -Infinity
+    const mayFitSoon = isRetry || wantsStandby(slot.service.spec.Labels)
+    return mayFitSoon ? slot.startByMs(successor) : -Infinity
   }
   const isReady = !isTerminal(status.state) && compareTaskStates(status.state, desiredState) >= 0
   return isReady ? -Infinity : Infinity

@@ -306,7 +306,7 @@ export const RULES: Rules<SlotFacts> = {
    * The old task stops and the successor starts once the successor is ready. If that brings a new
    * spec, the update must choose the slot first, unless the old task is not running anyway. Any
    * other drain also goes ahead if the successor fits on no node, after a minute if it is not the
-   * first.
+   * first or if the service has standbys.
    */
   'hand-over'(slot) {
     const preparation = findPreparation(slot)
