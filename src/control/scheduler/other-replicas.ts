@@ -7,6 +7,7 @@ import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { listSlots } from '../state/slots.ts'
 import type { Plan } from '../plan/plan.ts'
+import { pairedSlot } from '../state/pair-state.ts'
 import { isUnassigned } from '../model/task-state.ts'
 import { overlaps } from '../model/shared-volumes.ts'
 import { formatVolumes } from '../model/task-volumes.ts'
@@ -58,4 +59,17 @@ function hasCopies(plan: Plan, serviceId: string): boolean {
       .some((record) => copiesOf(record).length > 0)
   answers.set(plan, byService.set(serviceId, answer))
   return answer
+}
+
+/** A standby's node lets no other task use the volumes of its pair. */
+export function nodesOfStandbyCopies(plan: Plan, task: Task): ReadonlyMap<string, string> {
+  if (plan.indexes.standbys.size === 0 || !hasLocalData(plan, task)) return NONE
+  const nodes = new Map<string, string>()
+  for (const name of locationOf(plan, task).volumes) {
+    for (const record of plan.store.find('slotVolumes', 'name', name)) {
+      const paired = record.current.volumes.includes(name) && pairedSlot(plan, record)
+      if (paired) nodes.set(paired.standby.nodeId, `has a standby's copy of volume ${name}`)
+    }
+  }
+  return nodes
 }

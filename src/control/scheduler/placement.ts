@@ -32,7 +32,7 @@ import {
   mayTakePlace,
 } from './handover-placement.ts'
 import { isHomeReady, reservedNodeId, waitingReason } from './home.ts'
-import { nodesOfOtherReplicas } from './other-replicas.ts'
+import { nodesOfOtherReplicas, nodesOfStandbyCopies } from './other-replicas.ts'
 import type { Wait } from './pending-queue.ts'
 import type { Ranking } from './ranking.ts'
 import { buildRequirements, type TaskRequirements } from './requirements.ts'
@@ -178,14 +178,7 @@ export class Placement {
     const { plan } = this
     const taken = nodesOfOtherReplicas(plan, task)
     if (plan.indexes.standbys.size === 0) return taken
-    const nodes = new Map(taken)
-    // A standby's node lets no other task use the volumes of its pair.
-    for (const name of hasLocalData(plan, task) ? locationOf(plan, task).volumes : NONE) {
-      for (const record of plan.store.find('slotVolumes', 'name', name)) {
-        const paired = record.current.volumes.includes(name) && pairedSlot(plan, record)
-        if (paired) nodes.set(paired.standby.nodeId, `has a standby's copy of volume ${name}`)
-      }
-    }
+    const nodes = new Map([...taken, ...nodesOfStandbyCopies(plan, task)])
     const nodeId = pairedSlot(plan, task)?.standby.nodeId
     return nodeId === undefined ? nodes : nodes.set(nodeId, "has the task's standby")
   }

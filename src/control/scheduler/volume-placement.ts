@@ -20,7 +20,7 @@ import { isTerminal, lacksData, type Task } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy } from '../../store/tables/volumes.ts'
 import { hasStopped, isDrained, isGone, isLost, isUp } from '../model/node-condition.ts'
 import { isJob } from '../model/service-mode.ts'
-import { ownersOf } from '../model/shared-volumes.ts'
+import { overlaps, ownersOf } from '../model/shared-volumes.ts'
 import { nodesAt } from '../model/site-slots.ts'
 import { isPending, isUnassigned, shouldRun } from '../model/task-state.ts'
 import { formatVolumes, hasStarted } from '../model/task-volumes.ts'
@@ -34,6 +34,7 @@ import { returnWait } from '../volumes/returning-nodes.ts'
 import { dataOfTask, policyOf, type TaskData } from '../volumes/slot-data.ts'
 import { hasLocalData, liveTasks, locationOf, tasksOfSlot } from '../volumes/volume-records.ts'
 import { STILL_STOPPING, homeAt, waitingReason, type Home } from './home.ts'
+import { nodesOfStandbyCopies } from './other-replicas.ts'
 import { NODE_FAILURES_MAX } from './ranking.ts'
 import { firstNodeOf, groupAnchorsOf, hasOnlyAnchors } from '../../store/specs/single-host.ts'
 
@@ -43,6 +44,7 @@ const REPORT_RETRY_MS = 1_000
 /** Returns the task's home, or undefined if the task may be assigned to any node. */
 export function findHome(plan: Plan, service: Service, task: Task): Home | undefined {
   const data = dataOfTask(plan, task, service)
+  if (data !== undefined && isShutOut(plan, task, data)) return undefined
   const search = new HomeSearch(plan, service, task)
   const paired = search.pairHome(data)
   if (paired !== undefined || !hasLocalData(plan, task)) return paired
@@ -355,6 +357,12 @@ class HomeSearch {
   #at(location: VolumeLocation): Home {
     return homeAt(this.#plan, this.#service, this.#task, location)
   }
+}
+
+/** Whether a job mounts none of its home's volumes any more, and a standby there has a new one. */
+function isShutOut(plan: Plan, task: Task, { service, current }: TaskData): boolean {
+  if (!isJob(service.spec) || !nodesOfStandbyCopies(plan, task).has(current.nodeId)) return false
+  return !overlaps(locationOf(plan, task, current.nodeId).volumes, current.volumes)
 }
 
 function usesNetworkOf(guest: TaskData, owner: TaskData): boolean {
