@@ -104,8 +104,10 @@ export function waitsForGroup({ current, sharers }: SlotDataView): SlotDataView 
 /** A move keeps trying, because the disk may return. No task is on the node to report the loss. */
 function hasLostSource({ store, record, move, tasks }: SlotDataView): boolean {
   if (move?.error === undefined || !tasks.every((task) => hasStopped(store, task))) return false
-  return claimsOf(record).some(({ name, version }) => {
-    return version !== undefined && !reportOf(store, record.current.nodeId, name)
+  return claimsOf(record).some(({ name, version, choice }) => {
+    if (version === undefined) return false
+    const found = reportOf(store, record.current.nodeId, name)?.version
+    return found === undefined || (choice === undefined && found.volumeId !== version.volumeId)
   })
 }
 
