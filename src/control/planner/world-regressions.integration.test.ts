@@ -886,6 +886,61 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       ['deploy', { name: 'app', reserves: 'host port', mode: 'global' }],
     ],
   },
+  'the successor of a drained replica fits only in place of a standby': {
+    sites: 'aab',
+    events: [
+      ['pause', 'n0'],
+      ['pause', 'n2'],
+      ['deploy', { name: 'db', labels: ['skein.standby=5s'], maxPerNode: 1, replicas: 2 }],
+      wait(600),
+      ['activate', 'n2'],
+      wait(10_000),
+      ['drain', 'n3'],
+      wait(600),
+    ],
+  },
+  'a job changes to a volume that a standby has on its node': {
+    sites: 'aa',
+    events: [
+      ['pause', 'n0'],
+      withData('dump', [], { volume: 'd' }),
+      wait(600),
+      withData('app', ['skein.standby=5s', PER_SITE]),
+      wait(10_000),
+      withData('dump', []),
+    ],
+  },
+  'a job changes to a templated volume that a standby has on its node': {
+    sites: 'aa',
+    events: [
+      withData('dump', [PER_SITE], { volume: 'd' }),
+      wait(600),
+      ['pause', 'n1'],
+      withData('web', ['skein.standby=5s', PER_SITE], { volume: PER_SLOT }),
+      wait(600),
+      ['activate', 'n1'],
+      wait(10_000),
+      withData('dump', [PER_SITE, 'skein.partition=stop:5s'], { volume: PER_SLOT }),
+    ],
+  },
+  'an update that would make two services partners waits for a dependency': {
+    sites: 'aa',
+    events: [
+      withData('app', [PER_SITE]),
+      withData('db', [PER_SITE], { volume: 'd' }),
+      wait(600),
+      withData('db', [PER_SITE, 'skein.schedule.after=web']),
+    ],
+  },
+  'a relabelled node loses its disk before the data has moved back to its site': {
+    sites: 'aabb',
+    events: [
+      withData('db', [MOVE, PER_SITE]),
+      wait(600),
+      ['change site', 'n1', 2],
+      ['replace disk', 'n1'],
+    ],
+  },
   'an update adds a volume that has to move first, while the old task runs elsewhere': {
     latencyMs: 150,
     seed: 731824,

@@ -121,8 +121,10 @@ export class DataOracle {
   #isSecretlySplit(task: Task): boolean {
     const { store } = this.#world.swarm
     const partners = this.#partnersOf(task).map(({ id }) => id)
-    const tasks = this.#world.containers.filter(({ serviceId, site }) => {
-      return partners.includes(serviceId) && site === task.site
+    const tasks = this.#world.containers.filter((each) => {
+      // A partner whose update has stalled may still run on another volume.
+      const isAlike = each.site === task.site && this.#nameOf(each) === this.#nameOf(task)
+      return isAlike && partners.includes(each.serviceId)
     })
     const records = tasks.flatMap((each) => this.#recordOf(each) ?? [])
     const isKnown = records.some((record) => {
