@@ -13,7 +13,7 @@ import type { Random } from '../../base/random.ts'
 import { siteOf } from '../../store/specs/node-labels.ts'
 import { isPerSite } from '../../store/specs/site-replicas.ts'
 import { TEMPLATED_VOLUME, type Service } from '../../store/tables/services.ts'
-import { slotVolumesId, type SlotVolumes } from '../../store/tables/slot-volumes.ts'
+import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoredVolume } from '../../store/tables/volumes.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
@@ -34,6 +34,7 @@ import { planRemovedService, planService, type ServiceResult } from '../services
 import { slotsOfSites } from '../model/site-slots.ts'
 import { StandbyPlanner } from './standby-planner.ts'
 import { isPlaced, isReleased } from '../model/task-state.ts'
+import { recordOfChangedPair } from '../volumes/pair-volumes.ts'
 import { MovePlanner, mayAffectVolumes } from './move-planner.ts'
 import { hasOneSlot, plainVolumeNames } from '../volumes/partners.ts'
 import { ReportPlanner } from './report-planner.ts'
@@ -353,15 +354,9 @@ export class Planner {
 
   /** A pair binds the other users of its volumes, and can change while its record does not. */
   #onPairChange(before: Task | undefined, after: Task | undefined): void {
-    const task = after ?? before
-    if (task === undefined || (before?.standby ?? after?.standby) === undefined) return
-    const isSame = isDeepStrictEqual(before?.standby, after?.standby)
-    if (isSame && before?.desiredState === after?.desiredState) return
-    const id = slotVolumesId(task.serviceName, task.slot)
-    const record = this.#components.store.get('slotVolumes', id)
-    if (record === undefined) return
-    this.#markMounting(record.current.volumes, record.site)
-    this.#reports.mark(record.current.volumes)
+    const record = recordOfChangedPair(this.#components.store, before, after)
+    this.#markMounting(record?.current.volumes ?? [], record?.site)
+    this.#reports.mark(record?.current.volumes ?? [])
   }
 
   /** A returning node may report before the next sweep, and its tasks must not count as lost. */

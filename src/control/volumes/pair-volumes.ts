@@ -2,7 +2,11 @@
 import { isDeepStrictEqual } from 'node:util'
 import { nameBeforeKept } from '../../store/specs/local-volume.ts'
 import { wantsStandby } from '../../store/specs/standby.ts'
-import type { SlotVolumes, VolumeClaim } from '../../store/tables/slot-volumes.ts'
+import {
+  slotVolumesId,
+  type SlotVolumes,
+  type VolumeClaim,
+} from '../../store/tables/slot-volumes.ts'
 import { startedVolumesOf, type Task } from '../../store/tables/tasks.ts'
 import type { StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -143,4 +147,17 @@ function pairedSince(plan: Plan, { serviceId, slot }: SlotVolumes): number {
   const [oldest] = plan.slots.get(serviceId, slot)?.standbys ?? []
   const labelled = service && wantsStandby(service.spec.Labels) ? service.specVersion : Infinity
   return Math.min(labelled, oldest?.meta.createdVersion ?? Infinity)
+}
+
+/** Returns the slot's record if a change to a task has started, changed or ended its pair. */
+export function recordOfChangedPair(
+  store: StoreView,
+  before: Task | undefined,
+  after: Task | undefined,
+): SlotVolumes | undefined {
+  const task = after ?? before
+  if (task === undefined || (before?.standby ?? after?.standby) === undefined) return undefined
+  const isSame = isDeepStrictEqual(before?.standby, after?.standby)
+  if (isSame && before?.desiredState === after?.desiredState) return undefined
+  return store.get('slotVolumes', slotVolumesId(task.serviceName, task.slot))
 }
