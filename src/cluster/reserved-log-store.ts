@@ -119,7 +119,7 @@ export class ReservedLogStore extends LevelLogStore {
       if (current.sizeBytes - current.usedBytes >= RESERVED_BYTES + CHECK_BYTES) return
       const sizeBytes = current.usedBytes + RESERVED_BYTES + 2 * CHECK_BYTES
       await using file = await open(path, 'r+')
-      // A nearly full disk may still have room for the reserve itself.
+      // A nearly full disk may still have space for the reserve itself.
       if (await preallocate(file, sizeBytes + aheadBytes))
         current.sizeBytes = sizeBytes + aheadBytes
       else if (await preallocate(file, sizeBytes)) current.sizeBytes = sizeBytes

@@ -19,7 +19,7 @@ import { changeFiles, describeFiles } from './testing/random-trees.ts'
 
 const rootTest = testRequiring('root', 'mounts')
 const { signal } = new AbortController()
-/** With this clock, every file seems to have been unchanged for a long time. */
+/** A clock by which every file seems to have been unchanged for a long time. */
 const LATER = { ...systemClock, wallMs: () => Date.now() + 60_000 }
 
 function setUp(t: ExecutionContext, clock = LATER) {

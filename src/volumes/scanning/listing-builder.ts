@@ -79,7 +79,7 @@ export class ListingBuilder {
     this.ranges = reusesAny ? this.#oldRanges : undefined
   }
 
-  /** The proofs of the sections must have just been checked. */
+  /** The checksums of the sections must have just been checked. */
   static async create(
     before: StoredScan,
     sections: readonly Section[],

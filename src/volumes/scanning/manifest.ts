@@ -48,7 +48,7 @@ export function encodeManifest({ labels, entries }: Manifest): ByteSource {
 }
 
 /**
- * The result shares the blocks of `known` that the text contains, which saves checking their lines.
+ * The result shares the blocks of `known` that it also has, which saves checking their lines.
  * @throws INVALID_ARGUMENT
  */
 export async function decodeManifest(
