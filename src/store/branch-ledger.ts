@@ -8,9 +8,11 @@ import {
   UNUSED,
   isWorthStoring,
   laterUse,
-  useSince,
+  sinceSnapshot,
   withRequests,
   withService,
+  withoutCopied,
+  type BranchFigures,
   type BranchUse,
 } from './branch-use.ts'
 
@@ -20,13 +22,6 @@ const RECENT_COPY_MS = 120_000
 const STORE_INTERVAL_MS = 2_000
 /** While the standby has the figures, they matter only if both nodes lose their power. */
 const HEARD_STORE_INTERVAL_MS = 600_000
-
-/** The figures in a heartbeat. Release 0.4.0 sends none. */
-export interface BranchFigures {
-  readonly use?: BranchUse | undefined
-  /** The other branch, from a takeover without a final copy until the next copy. */
-  readonly displaced?: BranchUse | undefined
-}
 
 interface Moment {
   /** Whether the task is running, and the node is on the LAN. */
@@ -43,8 +38,7 @@ export class BranchLedger {
   #use: BranchUse | undefined
   #stored: BranchUse | undefined
   #storedMs: number
-  /** The figures when the copy in progress took its snapshot. */
-  #atSnapshot: BranchUse | undefined
+  #copyId: string | undefined
   #displaced: BranchUse | undefined
   #storedDisplaced: BranchUse | undefined
   /** The partner's figures, as it last sent them while it was the primary. */
@@ -62,7 +56,8 @@ export class BranchLedger {
   #copiedMs: number
   #countedMs: number
 
-  constructor({ use, displaced }: BranchFigures, nowMs: number) {
+  constructor({ use, displaced, copyId }: BranchFigures, nowMs: number) {
+    this.#copyId = copyId
     this.#use = this.#stored = use
     this.#displaced = this.#storedDisplaced = displaced
     this.#copiedMs = this.#countedMs = nowMs
@@ -81,6 +76,10 @@ export class BranchLedger {
     return this.#displaced
   }
 
+  get figures(): BranchFigures {
+    return { use: this.#use ?? UNUSED, displaced: this.#displaced, copyId: this.#copyId }
+  }
+
   /** Whether a standby's task has served clients, but its daemon died before it took the turn. */
   get lacksTurn(): boolean {
     return this.#lacksTurn
@@ -88,7 +87,8 @@ export class BranchLedger {
 
   /** The figures to keep across a restart. They change rarely. */
   get stored(): BranchFigures {
-    return { use: this.#stored, displaced: this.#storedDisplaced }
+    const copyId = this.#stored === undefined ? undefined : this.#copyId
+    return { use: this.#stored, displaced: this.#storedDisplaced, copyId }
   }
 
   /** Undefined unless this node is without its partner, and counts its requests. */
@@ -137,6 +137,17 @@ export class BranchLedger {
     this.#storedMs = nowMs
   }
 
+  /** Removes the copied use from this node's figures, and returns the partner's without it. */
+  reconcile(partner: BranchFigures): BranchFigures {
+    const own = withoutCopied({ use: this.#use, displaced: this.#displaced }, partner.copyId)
+    const stored = withoutCopied(this.stored, partner.copyId)
+    this.#use = own.use
+    this.#displaced = own.displaced
+    this.#stored = stored.use
+    this.#storedDisplaced = stored.displaced
+    return withoutCopied(partner, this.#copyId)
+  }
+
   /** Call it with the figures of a partner that is the primary. */
   onPrimaryHeard({ use }: BranchFigures): void {
     // The partner may have forgotten what it did before this node took over.
@@ -163,8 +174,9 @@ export class BranchLedger {
   }
 
   onTakeover(how: { readonly hasFinalCopy: boolean; readonly isChosen: boolean }): void {
-    const use = { ...(this.#use ?? UNUSED), isChosen: how.isChosen || undefined }
-    this.#use = this.#stored = use
+    const use = this.#use ?? UNUSED
+    const snapshot = use.snapshot && { ...use.snapshot, endsDisplaced: false }
+    this.#use = this.#stored = { ...use, snapshot, isChosen: how.isChosen || undefined }
     this.#displaced = this.#storedDisplaced = how.hasFinalCopy ? undefined : (this.#rival ?? UNUSED)
     this.#rival = undefined
     this.#lacksTurn = false
@@ -172,19 +184,39 @@ export class BranchLedger {
 
   onDeposed(): void {
     this.#stored = this.#use
-    this.#rival = this.#atSnapshot = undefined
+    this.#rival = undefined
   }
 
   onSnapshot(): void {
-    this.#atSnapshot = this.#use
+    if (this.#use === undefined) return
+    const { isChosen: _isChosen, snapshot: _earlier, ...counts } = this.#use
+    const snapshot = { ...counts, endsDisplaced: this.#displaced !== undefined }
+    this.#use = { ...this.#use, snapshot }
+  }
+
+  onSnapshotTaken(id: string): void {
+    const [use, stored] = [this.#use, this.#stored ?? UNUSED]
+    if (use?.snapshot === undefined || use.snapshot.id !== undefined) return
+    this.#use = { ...use, snapshot: { ...use.snapshot, id } }
+    // After a power cut, the stored figures would otherwise count what the copy holds.
+    if (isWorthStoring(stored, UNUSED)) this.#stored = this.#use
+  }
+
+  /** A node's branch ends only with the confirmation, so it ignores a copy until then. */
+  onCopyFound(id: string): void {
+    if (this.#use !== undefined || id === this.#copyId) return
+    this.#copyId = id
+    // Figures that do not name the snapshot are older than it.
+    const rival = this.#rival
+    this.#rival = rival?.snapshot?.id === id ? sinceSnapshot(rival) : undefined
   }
 
   /** Call it when both nodes have the same data again. */
   onCopied(isPrimary: boolean, nowMs: number): void {
-    const use = this.#use ?? UNUSED
-    this.#use = isPrimary ? useSince(use, this.#atSnapshot ?? use) : undefined
+    const use = { ...sinceSnapshot(this.#use ?? UNUSED), isChosen: undefined }
+    this.#use = isPrimary ? use : undefined
     this.#stored = isPrimary ? UNUSED : undefined
-    this.#rival = this.#displaced = this.#storedDisplaced = this.#atSnapshot = undefined
+    this.#rival = this.#displaced = this.#storedDisplaced = this.#copyId = undefined
     this.#mayHaveGap = this.#lacksTurn = false
     this.#copiedMs = this.#storedMs = nowMs
   }

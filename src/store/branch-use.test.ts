@@ -53,13 +53,24 @@ test('a busy primary that hears its standby stores its figures rarely, if at all
       const before = ledger.stored.use
       ledger.addRequests(10)
       ledger.advance(now, nowMs)
-      if (nowMs % intervalMs === 0) ledger.onCopied(true, nowMs)
       if (ledger.stored.use !== before) writes += 1
+      if (nowMs % intervalMs !== 0) continue
+      const steps = [
+        () => ledger.onSnapshot(),
+        () => ledger.onSnapshotTaken(`${nowMs}`),
+        () => ledger.reconcile({ copyId: `${nowMs}` }),
+        () => ledger.onCopied(true, nowMs),
+      ]
+      for (const step of steps) {
+        const stored = JSON.stringify(ledger.stored)
+        step()
+        if (JSON.stringify(ledger.stored) !== stored) writes += 1
+      }
     }
     return writes
   }
   t.deepEqual([60_000, 300_000].map(writesPerDay), [0, 0])
-  t.true([900_000, 3_600_000].map(writesPerDay).every((writes) => writes < 200))
+  t.true([900_000, 3_600_000].map(writesPerDay).every((writes) => writes < 400))
 })
 
 test('a stopped primary that was used more contests only if it has writes', (t) => {

@@ -3,8 +3,7 @@
  * the data. These figures decide which branch continues (docs/internals/standbys.md).
  */
 
-/** The use of one node's data since the last copy. */
-export interface BranchUse {
+export interface UseCounts {
   /** The requests that began on other machines. */
   readonly requests: number
   /** The part of them that the partner did not hear of at the time. */
@@ -15,8 +14,30 @@ export interface BranchUse {
   readonly serviceMs: number
   /** The part of that time for which the number of requests is unknown. */
   readonly uncountedMs: number
+}
+
+/** The part of a branch that a copy holds, until its source knows that the copy has arrived. */
+export interface SnapshotUse extends UseCounts {
+  /** Undefined while the snapshot is being taken. */
+  readonly id?: string | undefined
+  /** Whether the copy replaces the branch that the last takeover has displaced. */
+  readonly endsDisplaced: boolean
+}
+
+/** The use of one node's data since the last copy. */
+export interface BranchUse extends UseCounts {
   /** Set if an operator has chosen this branch, whatever the other one holds. */
   readonly isChosen?: boolean | undefined
+  readonly snapshot?: SnapshotUse | undefined
+}
+
+/** One node's account of the two branches. Release 0.4.0 sends none. */
+export interface BranchFigures {
+  readonly use?: BranchUse | undefined
+  /** The other branch, from a takeover without a final copy until the next copy. */
+  readonly displaced?: BranchUse | undefined
+  /** The snapshot that the node has as its copy, or from which its branch began. */
+  readonly copyId?: string | undefined
 }
 
 export const UNUSED: BranchUse = {
@@ -75,15 +96,28 @@ export function laterUse(use: BranchUse, other: BranchUse): BranchUse {
   }
 }
 
-/** Returns the use after `before`, which is an earlier account of the same branch. */
-export function useSince(use: BranchUse, before: BranchUse): BranchUse {
+/** Returns the use that the last snapshot does not hold. */
+export function sinceSnapshot({ snapshot, ...use }: BranchUse): BranchUse {
+  const since = (key: keyof UseCounts): number => Math.max(0, use[key] - (snapshot?.[key] ?? 0))
   return {
-    requests: use.requests - before.requests,
-    unheardRequests: use.unheardRequests - before.unheardRequests,
-    untimedRequests: use.untimedRequests - before.untimedRequests,
-    serviceMs: use.serviceMs - before.serviceMs,
-    uncountedMs: use.uncountedMs - before.uncountedMs,
+    ...use,
+    requests: since('requests'),
+    unheardRequests: since('unheardRequests'),
+    untimedRequests: since('untimedRequests'),
+    serviceMs: since('serviceMs'),
+    uncountedMs: since('uncountedMs'),
   }
+}
+
+/**
+ * Removes from one node's figures what the other has received with the snapshot `copyId`. A fault
+ * can come between a copy and its confirmation, and the copied use must not count for either node.
+ */
+export function withoutCopied(figures: BranchFigures, copyId: string | undefined): BranchFigures {
+  const { use, displaced } = figures
+  if (copyId === undefined || use?.snapshot?.id !== copyId) return figures
+  const rest = use.snapshot.endsDisplaced ? undefined : displaced
+  return { ...figures, use: sinceSnapshot(use), displaced: rest }
 }
 
 export function withRequests(

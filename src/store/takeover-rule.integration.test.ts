@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import test from 'ava'
 import * as fc from 'fast-check'
 import { TEST_SEED } from '../base/testing/seed.ts'
+import { COPY_DURATION_MS } from './testing/pair-copy.ts'
 import type { PairMachine } from './testing/pair-machine.ts'
 import { COPY_INTERVAL_MS, PairWorld } from './testing/pair-world.ts'
 
@@ -53,12 +54,16 @@ const FAULTS = {
   request: (machine, { nowMs }) => (machine.request = { id: `${nowMs}`, acceptsStale: false }),
   cancel: (machine) => (machine.request = undefined),
   repair: (machine, world) => repair(machine, world),
+  copy: (_, world) => world.runUntilCopy(),
 } satisfies Record<string, Fault>
 
 function anyEvents(faults: Partial<typeof FAULTS>, ...sides: (0 | 1)[]) {
   const names = Object.keys(faults) as (keyof typeof FAULTS)[]
   const event = fc.tuple(fc.constantFrom(...names), fc.constantFrom(...sides), anyPause)
-  return fc.array(event, { maxLength: 16, size: 'max' })
+  // Few faults would hit a copy by chance.
+  const copy = fc.tuple(fc.constant('copy'), fc.constant(0), fc.nat(COPY_DURATION_MS))
+  const either = fc.oneof({ arbitrary: event, weight: 4 }, copy)
+  return fc.array(either, { maxLength: 20, size: 'max' })
 }
 
 function play(world: PairWorld, events: (readonly [keyof typeof FAULTS, 0 | 1, number])[]) {
@@ -97,7 +102,7 @@ test('after any faults, one task runs, and its standby can take over in time', a
       const { primary, turn } = world
       const standby = world.other(primary)
       assert.deepEqual([primary.activity, standby.activity], ['running', 'idle'])
-      assert(world.nowMs - (standby.volume?.writtenMs ?? 0) <= COPY_INTERVAL_MS + 1_000)
+      assert(world.nowMs - (standby.volume?.writtenMs ?? 0) <= COPY_INTERVAL_MS + COPY_DURATION_MS)
       primary.cutPower()
       world.run(options.delayMs + options.startMs + 1_000)
       assert.deepEqual([standby.activity, world.turn], ['running', turn + 1])
@@ -220,6 +225,20 @@ for (const fault of ['unplug', 'cut'] as const) {
     })
   }
 }
+
+test('the rows in a copy count for neither node, even if it is not confirmed', (t) => {
+  for (const fault of ['cut', 'off'] as const) {
+    for (let afterMs = 1_000; afterMs <= COPY_DURATION_MS; afterMs += 500) {
+      const world = settled(OPTIONS)
+      play(world, [
+        ['copy', 0, afterMs],
+        [fault, 0, 20_000],
+      ])
+      heal(world)
+      t.deepEqual([world.turn, world.running], [1, [world.machines[1]]], `${fault}, ${afterMs} ms`)
+    }
+  }
+})
 
 test('without clients, the branch that was in service for longer wins', (t) => {
   const world = settled(OPTIONS)

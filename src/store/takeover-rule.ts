@@ -10,8 +10,8 @@
  *      └──── primary is back, or cable pulled ──┴────── hears of a later turn ──────┘
  * ```
  */
-import { BranchLedger, type BranchFigures } from './branch-ledger.ts'
-import { UNUSED, outweighs, type BranchUse } from './branch-use.ts'
+import { BranchLedger } from './branch-ledger.ts'
+import { UNUSED, outweighs, type BranchFigures, type BranchUse } from './branch-use.ts'
 import { primaryIn, type Pair } from './specs/standby.ts'
 
 export const HEARTBEAT_MS = 500
@@ -137,7 +137,7 @@ export class TakeoverRule {
     this.#startedMs = this.#absentSinceMs = this.#silentSinceMs = nowMs
     this.#hasOldPartner = own.hasOldPartner === true
     const use = own.use ?? (this.isPrimary ? UNUSED : undefined)
-    this.#ledger = new BranchLedger({ use, displaced: own.displaced }, nowMs)
+    this.#ledger = new BranchLedger({ ...own, use }, nowMs)
     this.#learn(pair.turn, nowMs)
   }
 
@@ -153,7 +153,7 @@ export class TakeoverRule {
 
   /** The figures for this node's heartbeats. */
   get figures(): BranchFigures {
-    return { use: this.#ledger.use ?? UNUSED, displaced: this.displaced }
+    return this.#ledger.figures
   }
 
   /** Set while the partner may hold writes that the running task lacks. */
@@ -220,7 +220,8 @@ export class TakeoverRule {
     this.#learn(pair.turn, nowMs)
   }
 
-  onMessage(message: PairMessage, nowMs: number): void {
+  onMessage(received: PairMessage, nowMs: number): void {
+    const message = { ...received, ...this.#ledger.reconcile(received) }
     this.#learn(message.turn, nowMs)
     this.#heard = { message, atMs: nowMs }
     this.#silentSinceMs = nowMs
@@ -256,6 +257,16 @@ export class TakeoverRule {
   /** Call it on the primary when a copy fixes its data. Later use is not in that copy. */
   onSnapshot(): void {
     this.#ledger.onSnapshot()
+  }
+
+  /** Call it on the primary once that snapshot has an ID. */
+  onSnapshotTaken(id: string): void {
+    this.#ledger.onSnapshotTaken(id)
+  }
+
+  /** Call it on the standby with the ID of the snapshot that it has, even if it is unconfirmed. */
+  onCopyFound(id: string): void {
+    this.#ledger.onCopyFound(id)
   }
 
   /** Call it on both nodes when a copy has given them the same data. */

@@ -1,7 +1,7 @@
 /** The heartbeat of two partners. Each side describes all the pairs that they share. */
 import * as z from 'zod'
 import { absentOr, meshMethod, unboundedList } from '../../base/mesh-method.ts'
-import type { BranchUse } from '../../store/branch-use.ts'
+import type { BranchUse, UseCounts } from '../../store/branch-use.ts'
 import type { PairMessage } from '../../store/takeover-rule.ts'
 
 /** Leaves room to count on from any turn that a partner may claim. */
@@ -9,14 +9,19 @@ const TURN_MAX = 2 ** 40
 
 const id = (): z.ZodString => z.string().max(64)
 
+const counts = (): Record<keyof UseCounts, z.ZodInt> => ({
+  requests: z.int().min(0),
+  unheardRequests: z.int().min(0),
+  untimedRequests: z.int().min(0),
+  serviceMs: z.int().min(0),
+  uncountedMs: z.int().min(0),
+})
+
 export const branchUse = (): z.ZodType<BranchUse> =>
   z.object({
-    requests: z.int().min(0),
-    unheardRequests: z.int().min(0),
-    untimedRequests: z.int().min(0),
-    serviceMs: z.int().min(0),
-    uncountedMs: z.int().min(0),
+    ...counts(),
     isChosen: absentOr(z.boolean()),
+    snapshot: absentOr(z.object({ ...counts(), id: absentOr(id()), endsDisplaced: z.boolean() })),
   })
 
 const messages = (): z.ZodType<PairMessage[]> =>
@@ -31,6 +36,7 @@ const messages = (): z.ZodType<PairMessage[]> =>
       isLeaving: absentOr(z.boolean()),
       use: absentOr(branchUse()),
       displaced: absentOr(branchUse()),
+      copyId: absentOr(id()),
     }),
   )
 

@@ -61,6 +61,10 @@ export interface PairCopy {
   readonly count?: number | undefined
   /** On a primary: changes whenever a copy fixes the data that it will hold. */
   readonly snapshots?: number | undefined
+  /** On a primary: identifies the last of those snapshots, once it has been taken. */
+  readonly snapshotId?: string | undefined
+  /** On a standby: identifies the snapshot in its volumes, even if it has not been confirmed. */
+  readonly copyId?: string | undefined
   /** On a primary: the real interval, and the share of time paused if that is too large. */
   readonly pace?:
     | { readonly intervalMs: number; readonly pausedShare?: number | undefined }

@@ -48,6 +48,7 @@ const side = z.object({
   hasOldPartner: z.boolean().optional(),
   use: branchUse().optional(),
   displaced: branchUse().optional(),
+  copyId: z.string().optional(),
   rollback: rollback.optional(),
 })
 const content = z.object({ seenIndex: z.int(), sides: z.array(side) })

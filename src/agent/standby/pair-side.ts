@@ -60,7 +60,7 @@ export class PairSide {
   #hasDeclined = false
   #rollback: Rollback | undefined
   #copyCount = 0
-  #snapshots: number | undefined
+  #snapshots = 0
   /** Whether the keeper of a long silent primary answers, and whether it has in this silence. */
   #isConfirmed = false
   #hasHadConfirmation = false
@@ -199,12 +199,15 @@ export class PairSide {
   }
 
   #followCopies(copy: PairCopy): void {
-    const { count = this.#copyCount } = copy
+    const { count = this.#copyCount, snapshots = 0, snapshotId, copyId } = copy
     const isNewCopy = count !== this.#copyCount
     this.#copyCount = count
-    if (copy.snapshots !== this.#snapshots) this.rule.onSnapshot()
-    this.#snapshots = copy.snapshots
+    // The count starts again in each turn.
+    if (snapshots > 0 && snapshots !== this.#snapshots) this.rule.onSnapshot()
+    this.#snapshots = snapshots
+    if (snapshotId !== undefined) this.rule.onSnapshotTaken(snapshotId)
     if (isNewCopy) this.rule.onCopied(this.#components.clock.monotonicMs())
+    if (copyId !== undefined) this.rule.onCopyFound(copyId)
     this.#rollback &&= followRollback(this.#rollback, copy, isNewCopy)
   }
 
@@ -288,7 +291,7 @@ export class PairSide {
     // The figures change all the time, and would make every heartbeat a change of state.
     const nowMs = this.#components.clock.monotonicMs()
     const heard = rule.partner(nowMs)
-    const partner = heard && { ...heard, use: undefined, displaced: undefined }
+    const partner = heard && { ...heard, use: undefined, displaced: undefined, copyId: undefined }
     const acceptsStale = this.#request?.acceptsStale === true || rule.runsOwnBranch
     const isRoutine =
       verdict === (isPrimary ? 'run' : 'stand-by') && rule.silentMs(nowMs) < REPORTED_SILENCE_MS

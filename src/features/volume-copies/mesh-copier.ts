@@ -35,7 +35,7 @@ export interface CopierComponents extends BaseComponents {
 type CopyOptions = Parameters<VolumeCopier['copy']>[1] & {
   readonly beforeSnapshot?: () => void
   /** Runs after the final pass. If it throws, nothing is installed. */
-  readonly afterSnapshot?: (pausedMs: number) => Promise<void>
+  readonly afterSnapshot?: (result: Message<'scanResult'>) => Promise<void>
 }
 
 interface MeshCopyResult extends CopyResult {
@@ -74,7 +74,7 @@ export class MeshCopier implements VolumeCopier {
     const takenMs = Math.floor(clock.wallMs())
     const final = await source.scan({ isFinal: true, takenMs, ...held })
     const { manifests, snapshots = [], ...figures } = final
-    await options.afterSnapshot?.(figures.pausedMs)
+    await options.afterSnapshot?.(final)
     const { sentBytes } = await destination.fetch({ manifests, isFinal: true })
     await destination.run({ type: 'build' }, 'install')
     if (containers === 'stopped') await source.run({ type: 'confirm', marks: false })

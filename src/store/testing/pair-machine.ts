@@ -30,6 +30,8 @@ export class PairMachine {
   pendingProbe: (Probe & { readonly doneMs: number }) | undefined
   /** The turn in which the volume was last written or copied, and the time of its last write. */
   volume: { readonly turn: number; readonly writtenMs: number } | undefined
+  /** The snapshot in the volume, until a task starts on it. */
+  copyId: string | undefined
   /** The rows that only this machine has. Each one is a client's request. */
   ownRows = 0
   /** The requests that the kernel has counted, and the daemon has not read yet. */
@@ -85,6 +87,10 @@ export class PairMachine {
   thaw(nowMs: number): void {
     if (this.frozenSinceMs !== undefined) this.rule?.onStall(nowMs - this.frozenSinceMs, nowMs)
     this.frozenSinceMs = undefined
+  }
+
+  reportCopy(): void {
+    if (this.copyId !== undefined) this.rule?.onCopyFound(this.copyId)
   }
 
   dataState({ turn }: TakeoverRule): DataState {

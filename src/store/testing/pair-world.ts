@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import { seededRandom, type Random } from '../../base/random.ts'
 import { primaryIn, type Pair } from '../specs/standby.ts'
 import { HEARTBEAT_MS, type PairMessage, type TakeoverRule } from '../takeover-rule.ts'
+import { PairCopy } from './pair-copy.ts'
 import { PairInvariants } from './pair-invariants.ts'
 import { PairMachine } from './pair-machine.ts'
 
@@ -48,7 +49,10 @@ export class PairWorld {
   #linkedMs = 0
   #recorded: Pair
   #linkedAtMs: number | undefined = 0
+  #copy: PairCopy | undefined
+  /** When the last copies began that the standby, and the primary, know to be complete. */
   #copiedMs = 0
+  #acknowledgedMs = 0
   #inFlight: Delivery[] = []
 
   constructor(options: WorldOptions) {
@@ -105,6 +109,12 @@ export class PairWorld {
     }
   }
 
+  /** Runs until a copy is in progress, or for one interval if none can begin. */
+  runUntilCopy(): void {
+    const endMs = this.nowMs + COPY_INTERVAL_MS
+    while (this.#copy === undefined && this.nowMs < endMs) this.run(HEARTBEAT_MS)
+  }
+
   #addRow(): void {
     const servers = this.machines.filter(({ isReachable, isServing }) => isReachable && isServing)
     this.#server = servers.find((machine) => machine === this.#server) ?? servers[0]
@@ -124,7 +134,10 @@ export class PairWorld {
   }
 
   #deliver(): void {
-    if (!this.#isLinked()) this.#inFlight = []
+    if (!this.#isLinked()) {
+      this.#inFlight = []
+      this.#copy = undefined
+    }
     for (const { to, message } of this.#inFlight.filter(({ atMs }) => atMs <= this.nowMs)) {
       to.hasStopNotice = false
       to.rule?.onMessage(message, this.nowMs)
@@ -139,6 +152,7 @@ export class PairWorld {
     rule.onRequests(machine.unreadRequests)
     machine.unsavedRequests = machine.unreadRequests
     machine.unreadRequests = 0
+    machine.reportCopy()
     this.#probe(machine, rule)
     if (machine.activity === 'starting' && nowMs >= machine.healthyAtMs && !machine.isBroken)
       machine.activity = 'running'
@@ -158,7 +172,7 @@ export class PairWorld {
     }
     this.#obey(machine, rule)
     if (!this.#isLinked()) return
-    this.#copy(machine, rule)
+    if (rule.isPrimary) this.#maybeCopy(machine, rule)
     const atMs = nowMs + this.#random.integer(LATENCY_MAX_MS)
     this.#inFlight.push({ to: this.other(machine), atMs, message: machine.message(rule) })
   }
@@ -178,23 +192,39 @@ export class PairWorld {
         `${machine.id} starts on missing or stale data`,
       )
       machine.activity = 'starting'
+      machine.copyId = undefined
       machine.healthyAtMs = this.nowMs + this.#options.startMs
       machine.starts += 1
     }
   }
 
-  #copy(from: PairMachine, rule: TakeoverRule): void {
-    const to = this.other(from)
-    if (!rule.isPrimary || to.rule?.turn !== rule.turn || to.verdict !== 'stand-by') return
-    if (from.verdict === 'yield') from.granted = rule.partner(this.nowMs)?.request
-    const isDue = this.nowMs - this.#copiedMs >= COPY_INTERVAL_MS || from.granted !== undefined
-    if (!isDue && to.volume?.turn === rule.turn) return
-    if (!from.isOldRelease) this.#invariants.onCopy(from, to, this.nowMs)
-    this.lostRows += to.ownRows
-    from.ownRows = to.ownRows = 0
-    for (const each of [rule, to.rule]) each.onCopied(this.nowMs)
-    to.volume = from.volume
-    this.#copiedMs = this.nowMs
+  #maybeCopy(from: PairMachine, rule: TakeoverRule): void {
+    const [{ nowMs }, to] = [this, this.other(from)]
+    const isAccepted = to.rule?.turn === rule.turn && to.verdict === 'stand-by'
+    if (!isAccepted || this.#copy?.turn !== rule.turn) this.#copy = undefined
+    if (!isAccepted) return
+    const request = from.verdict === 'yield' ? rule.partner(nowMs)?.request : undefined
+    const isDue = nowMs - this.#acknowledgedMs >= COPY_INTERVAL_MS || request !== from.granted
+    if (this.#copy !== undefined) this.#continueCopy(this.#copy)
+    else if (isDue || to.volume?.turn !== rule.turn)
+      this.#copy = new PairCopy(from, to, rule, nowMs)
+  }
+
+  #continueCopy(copy: PairCopy): void {
+    const [{ nowMs }, { from, to }] = [this, copy]
+    const step = copy.stepAt(nowMs)
+    if (step === 'install') {
+      if (!from.isOldRelease) this.#invariants.onCopy(from, to, nowMs)
+      this.lostRows += to.ownRows
+      copy.install()
+    } else if (step === 'confirm') {
+      this.#copiedMs = copy.startedMs
+      copy.confirm(nowMs)
+    } else if (step === 'acknowledge') {
+      this.#acknowledgedMs = copy.startedMs
+      this.#copy = undefined
+      copy.acknowledge(nowMs)
+    }
   }
 
   #probe(machine: PairMachine, rule: TakeoverRule): void {

@@ -39,6 +39,24 @@ test('the primary copies at each interval, and a copy stays current through a re
   t.deepEqual([b.copy.state, rows('b/db')], ['current', '12'])
 })
 
+test('both nodes give a copy the same ID, even if it is never confirmed', async (t) => {
+  const { pair, a, b, disks, rows } = await setUp(t)
+  const first = b.copy.copyId
+  await pair.connect()
+  t.deepEqual([typeof first, a.copy.snapshotId, b.copy.copyId], ['string', first, first])
+  disks.write('a/db/rows', '12')
+  pair.beforeMessage = (type) => {
+    if (type !== 'confirm') return
+    pair.disconnect()
+    throw new SwarmError('UNAVAILABLE', 'the link is cut')
+  }
+  await pair.connect()
+  t.not(a.copy.snapshotId, first)
+  t.deepEqual([b.copy.copyId, rows('b/db')], [a.copy.snapshotId, '12'])
+  await b.reboot()
+  t.is(b.copy.copyId, a.copy.snapshotId)
+})
+
 test('a manager gets a copy that began after its request, or the reason why not', async (t) => {
   const { pair, a, b, disks, rows } = await setUp(t)
   disks.write('a/db/rows', '12')

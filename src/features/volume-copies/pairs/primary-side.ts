@@ -16,6 +16,7 @@ import type { PairVolume, RefreshStatus } from '../methods.ts'
 import { CopyPace } from './copy-pace.ts'
 import type { PairComponents, PairData } from './pair-data.ts'
 import { PairSource } from './pair-source.ts'
+import { snapshotIdOf } from './snapshot-id.ts'
 
 const RETRY_MIN_MS = 500
 const RETRY_MAX_MS = 60_000
@@ -51,6 +52,7 @@ export class PrimarySide {
   #granted: string | undefined
   #standby: Message<'standbyState'> | undefined
   #snapshots = 0
+  #snapshotId: string | undefined
   #newlyKept: readonly string[] = []
   #error: string | undefined
   #failures = 0
@@ -83,7 +85,8 @@ export class PrimarySide {
     const { state, error } = data.withAgeLimit({ state: confirmed })
     const { takenMs, takenMonotonicMs } = state === 'missing' ? {} : data
     const [keptAs, isCopying] = [this.#standby?.keptAs, this.#finalCopy?.isPending]
-    const progress = { newlyKept: this.#newlyKept, snapshots: this.#snapshots, granted, isCopying }
+    const snapshot = { snapshots: this.#snapshots, snapshotId: this.#snapshotId }
+    const progress = { ...snapshot, newlyKept: this.#newlyKept, granted, isCopying }
     const limits = this.#limits()
     const pace = {
       intervalMs: this.#pace.intervalMs(limits),
@@ -257,8 +260,9 @@ export class PrimarySide {
   async #ifUnchanged(held: PairVolume[], signal: AbortSignal): Promise<Copied | undefined> {
     const { clock } = this.#components
     const startMs = clock.monotonicMs()
-    this.#snapshots += 1
+    this.#beforeSnapshot()
     for (const volume of held) if (!(await this.#source.equals(volume, signal))) return undefined
+    this.#snapshotId = snapshotIdOf(held.map(({ version }) => version))
     // A pass on request must not cut short the interval that follows a pause.
     if (this.#untilNextMs(this.#pausingPassMs) <= 0) this.#pace.add(0)
     return { volumes: held, ageMs: Math.ceil(clock.monotonicMs() - startMs) }
@@ -287,8 +291,8 @@ export class PrimarySide {
         signal,
         onProgress: (progress) => void (this.#progress = progress),
         // The source may read its clones for a long time, and requests in that time are not copied.
-        beforeSnapshot: () => void (this.#snapshots += 1),
-        afterSnapshot: (pausedMs) => this.#afterSnapshot(pausedMs),
+        beforeSnapshot: () => this.#beforeSnapshot(),
+        afterSnapshot: (result) => this.#afterSnapshot(result),
       },
     )
     if (keptAs.length > 0) log.warn({ pair: pair.id, keptAs }, 'the standby has kept diverged data')
@@ -302,7 +306,13 @@ export class PrimarySide {
     return { volumes, ageMs }
   }
 
-  async #afterSnapshot(pausedMs: number): Promise<void> {
+  #beforeSnapshot(): void {
+    this.#snapshots += 1
+    this.#snapshotId = undefined
+  }
+
+  async #afterSnapshot({ pausedMs, snapshots = [] }: Message<'scanResult'>): Promise<void> {
+    this.#snapshotId = snapshotIdOf(snapshots.map((snapshot) => snapshot?.version))
     this.#pace.add(pausedMs)
     this.#pausingPassMs = this.#passMs
     const pausedShare = this.#pace.excessiveShare(this.#limits())

@@ -2,7 +2,7 @@
 import type { PairCopy } from '../../../agent/standby/interfaces.ts'
 import { wallTimeText } from '../../../base/clock.ts'
 import { SwarmError, isSwarmError, preconditionError } from '../../../base/errors.ts'
-import { includes } from '../../../store/specs/volume-version.ts'
+import { includes, type VolumeVersion } from '../../../store/specs/volume-version.ts'
 import { EXTRA_WAIT_MAX_MS } from '../../../store/takeover-rule.ts'
 import type { CopyHistory } from '../incoming-volume.ts'
 import type { Message, PairRequest, SessionRequest } from '../messages.ts'
@@ -12,6 +12,7 @@ import { COMMON_COPY_LABEL, KEPT_LABEL, TAKEOVER_LABEL, takeoverOf } from './kep
 import { reclaimForCopy } from './kept-volumes.ts'
 import type { PairComponents, PairData } from './pair-data.ts'
 import { PairSource } from './pair-source.ts'
+import { snapshotIdOf } from './snapshot-id.ts'
 
 /** Keeps the command in an error from being cut off. */
 const KEPT_NAMES_MAX = 5
@@ -53,7 +54,9 @@ export class StandbySide {
     const { takenMs, takenMonotonicMs } = state === 'missing' ? {} : data
     const { error: failure, refused } = this.#failure ?? {}
     const isOld = takenMs !== undefined && data.isOld(graceMs)
-    const branch = { isOld, ownWrites: this.#ownWrites, keptAs: data.keptAs }
+    const versions = data.names.map((name) => this.#copiedVersion(name))
+    const copyId = snapshotIdOf(versions)
+    const branch = { copyId, isOld, ownWrites: this.#ownWrites, keptAs: data.keptAs }
     return { state, takenMs, takenMonotonicMs, error: failure ?? error, refused, ...branch }
   }
 
@@ -168,7 +171,7 @@ export class StandbySide {
     await data.refresh('ensure')
     this.#assertStandingBy()
     for (const { name, version } of volumes) {
-      const found = this.#isCopy(name) ? data.versionOf(name) : undefined
+      const found = this.#copiedVersion(name)
       if (found === undefined || !includes(found, version))
         throw preconditionError(`volume ${name} has changed since it was copied`)
     }
@@ -187,9 +190,10 @@ export class StandbySide {
     return isForPair && step.existing === 'keep' && step.fromNodeId === local.partnerNodeId
   }
 
-  #isCopy(name: string): boolean {
+  /** Returns undefined unless the volume is an unchanged copy. */
+  #copiedVersion(name: string): VolumeVersion | undefined {
     const report = this.#components.volumes.identities.reports.get(name)
-    return this.#data.names.includes(name) && report?.state === 'copy'
+    return this.#data.names.includes(name) && report?.state === 'copy' ? report.version : undefined
   }
 
   #describe(): Message<'standbyState'> {
@@ -199,7 +203,8 @@ export class StandbySide {
       return data.lossOf(name) === undefined
     })
     const unchanged = held.filter(({ name, version }) => {
-      return this.#isCopy(name) && includes(version, data.versionOf(name) ?? version)
+      const found = this.#copiedVersion(name)
+      return found !== undefined && includes(version, found)
     })
     return {
       state: data.stateOf(names).state,
