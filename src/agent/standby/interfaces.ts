@@ -50,6 +50,15 @@ export interface LocalPairs {
   onChange(listener: () => void): () => void
 }
 
+export interface PairPace {
+  /** The real time between copies. */
+  readonly intervalMs: number
+  /** Set if that is longer than the service's interval, because the pauses are long. */
+  readonly isStretched?: boolean | undefined
+  /** The share of time for which the task is paused, if that is too large. */
+  readonly pausedShare?: number | undefined
+}
+
 export interface PairCopy {
   /** The state of the standby's copy. On the primary, it is the last that the standby confirmed. */
   readonly state: DataState
@@ -65,10 +74,8 @@ export interface PairCopy {
   readonly snapshotId?: string | undefined
   /** On a standby: identifies the snapshot in its volumes, even if it has not been confirmed. */
   readonly copyId?: string | undefined
-  /** On a primary: the real interval, and the share of time paused if that is too large. */
-  readonly pace?:
-    | { readonly intervalMs: number; readonly pausedShare?: number | undefined }
-    | undefined
+  /** Only on a primary. */
+  readonly pace?: PairPace | undefined
   /** On a standby: whether the copy was long overdue when the primary was lost. */
   readonly isOld?: boolean | undefined
   /** On a deposed primary. It is checked while the verdict is `await-partner`. */

@@ -15,8 +15,10 @@ export interface StandbyJson {
   /** When the standby's last known copy was taken (RFC 3339). */
   readonly DataTakenAt?: string
   readonly DataAgeSeconds?: number
-  /** The current time between copies. By default, it grows with the pause that they need. */
+  /** The current time between copies. */
   readonly CopyIntervalSeconds?: number
+  /** Set if that time is longer than usual, because each copy pauses the task for long. */
+  readonly CopyIntervalExtended?: boolean
   /** The share of time for which copies pause the task. Present only if it is above 2%. */
   readonly PausedPercent?: number
 }

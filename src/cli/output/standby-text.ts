@@ -12,9 +12,11 @@ export function standbyText(standby: StandbyJson): string {
   return `${primary}; standby on ${Node}: ${State}${data}${paceText(standby)}`
 }
 
-function paceText({ CopyIntervalSeconds: seconds, PausedPercent: percent }: StandbyJson): string {
+function paceText(standby: StandbyJson): string {
+  const { CopyIntervalSeconds: seconds, PausedPercent: percent } = standby
   if (seconds === undefined) return ''
-  const interval = `, copied every ${formatGoDuration(seconds * 1e9)}`
+  const reason = standby.CopyIntervalExtended === true ? ' because its pauses are long' : ''
+  const interval = `, copied every ${formatGoDuration(seconds * 1e9)}${reason}`
   if (percent === undefined) return interval
   return `${interval}; warning: copies pause the task for ${percent}% of the time`
 }

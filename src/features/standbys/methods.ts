@@ -51,7 +51,11 @@ export const SIDES_METHOD = meshMethod({
         copyAgeMs: absentOr(age),
         copyError: absentOr(text),
         pace: absentOr(
-          z.object({ intervalMs: age, pausedShare: absentOr(z.number().min(0).max(1)) }),
+          z.object({
+            intervalMs: age,
+            isStretched: absentOr(z.boolean()),
+            pausedShare: absentOr(z.number().min(0).max(1)),
+          }),
         ),
         keptAs,
         removal: absentOr(text),

@@ -136,11 +136,12 @@ function standbyState({
 function paceOf({
   turn,
   primary: { side },
-}: LivePair): Pick<StandbyJson, 'CopyIntervalSeconds' | 'PausedPercent'> {
+}: LivePair): Pick<StandbyJson, 'CopyIntervalSeconds' | 'CopyIntervalExtended' | 'PausedPercent'> {
   if (side?.pace === undefined || !side.isCurrent || side.turn < turn) return {}
-  const { intervalMs, pausedShare } = side.pace
+  const { intervalMs, isStretched, pausedShare } = side.pace
   return {
     CopyIntervalSeconds: Math.ceil(intervalMs / 1000),
+    ...(isStretched === true && { CopyIntervalExtended: true }),
     ...(pausedShare !== undefined && { PausedPercent: Math.ceil(pausedShare * 100) }),
   }
 }

@@ -107,8 +107,9 @@ test('a waiting standby is described, but is neither listed nor counted', async 
 test('the real interval is shown, and too many pauses are a warning but not a problem', async (t) => {
   const { status } = site()
   const line = 'web.1 is running on host-a; standby on host-b: ready, data 12s old, copied every'
-  t.deepEqual(await status({ a: { ...PRIMARY, pace: { intervalMs: 90_000 } }, b: WAITING }), [
-    `${line} 1m30s`,
+  const stretched = { intervalMs: 90_000, isStretched: true }
+  t.deepEqual(await status({ a: { ...PRIMARY, pace: stretched }, b: WAITING }), [
+    `${line} 1m30s because its pauses are long`,
   ])
   const pace = { intervalMs: 5_000, pausedShare: 0.065 }
   t.deepEqual(await status({ a: { ...PRIMARY, pace }, b: WAITING }), [

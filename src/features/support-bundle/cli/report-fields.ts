@@ -3,7 +3,7 @@ import { fields, hidden, strings } from './allow-list.ts'
 import { Labels } from './object-fields.ts'
 
 const Standbys = fields(`Name ServiceID Primary PrimaryState Node NodeID State Reason DataTakenAt
-  DataAgeSeconds CopyIntervalSeconds PausedPercent`)
+  DataAgeSeconds CopyIntervalSeconds CopyIntervalExtended PausedPercent`)
 
 const PROBLEM = `Kind SubjectID Subject State Reason Advice Since Starting Intended Site
   ServiceIDs UnservedServiceIDs`

@@ -28,9 +28,9 @@ test('one long pause delays the next copy by five minutes, and repeated ones by 
   t.is(await copy(MINUTE_MS), 5)
   t.true((await copy(MINUTE_MS, MINUTE_MS)) >= 100)
   t.true(pair.a.nextPassMs > 90 * MINUTE_MS)
-  t.is(pair.a.copy.pace?.pausedShare, undefined)
+  t.like(pair.a.copy.pace, { isStretched: true, pausedShare: undefined })
   await copy(0)
-  t.is(pair.a.copy.pace?.intervalMs, copyIntervalMs({}))
+  t.like(pair.a.copy.pace, { intervalMs: copyIntervalMs({}), isStretched: false })
 })
 
 test('a stretched interval makes a copy neither overdue nor old, even after a reboot', async (t) => {

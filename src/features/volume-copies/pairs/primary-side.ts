@@ -90,6 +90,7 @@ export class PrimarySide {
     const limits = this.#limits()
     const pace = {
       intervalMs: this.#pace.intervalMs(limits),
+      isStretched: this.#stretchedMs() !== undefined,
       pausedShare: this.#pace.excessiveShare(limits),
     }
     const times = { takenMs, takenMonotonicMs, pace }
