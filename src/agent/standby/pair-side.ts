@@ -164,7 +164,8 @@ export class PairSide {
     const obstacle = isPrimary
       ? undefined
       : (this.#taskObstacle() ?? this.#dataObstacle(copy) ?? this.#networkObstacle())
-    this.#followDisplaced(found)
+    // A task may write without clients, so its figures do not tell when it stopped.
+    this.#followDisplaced(found, isPartnerActive(local) !== isPartnerActive(before))
     const isLong = this.rule.silentMs(clock.monotonicMs()) >= REPORTED_SILENCE_MS
     this.#isConfirmed = isLong && this.rule.isPartnerServing
     this.#hasHadConfirmation = isLong && (this.#hasHadConfirmation || this.#isConfirmed)
@@ -211,13 +212,14 @@ export class PairSide {
     this.#rollback &&= followRollback(this.#rollback, copy, isNewCopy)
   }
 
-  /** Begins a rollback at a takeover, and extends it if the other branch has grown since. */
-  #followDisplaced({ takenMs: fromMs, isOld: isCopyOld }: PairCopy): void {
+  /** Begins a rollback at a takeover, and extends it if the other branch may have grown since. */
+  #followDisplaced({ takenMs: fromMs, isOld: isCopyOld }: PairCopy, hasPartnerRun: boolean): void {
     const [before, { displaced }] = [this.#displaced, this.rule.memory]
     const untilMs = Math.ceil(this.#components.clock.wallMs())
     this.#displaced = displaced
     if (!this.rule.isPrimary) this.#rollback = undefined
-    if (!this.rule.isPrimary || displaced === undefined || displaced === before) return
+    if (!this.rule.isPrimary || displaced === undefined) return
+    if (displaced === before && !hasPartnerRun) return
     const isNew = before === undefined || this.#rollback === undefined
     // The figures of a node that an operator has replaced cover only the time since its last copy.
     const { use, hasOldPartner } = this.rule.memory
@@ -340,6 +342,10 @@ export class PairSide {
     const node = this.#components.store.get('nodes', this.partnerNodeId)
     return `node ${node?.description.hostname ?? this.partnerNodeId}`
   }
+}
+
+function isPartnerActive({ partner }: LocalPair): boolean {
+  return partner?.activity === 'running' || partner?.activity === 'starting'
 }
 
 function hasFailed({ status: { state } }: SlotRunner): boolean {
