@@ -101,6 +101,18 @@ for (const [title, [interrupt, nodeId]] of Object.entries(INTERRUPTIONS)) {
   }
 }
 
+test('a task that mounts no volume does not hold up the move for its successor', async (t) => {
+  const f = await Fixture.start([database(MOVE)])
+  const scratch = { Type: 'tmpfs', Target: '/tmp' } as const
+  f.swarm.updateService(f.id, (spec) => withMounts(spec, scratch))
+  await f.wait(0)
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(0)
+  f.swarm.updateService(f.id, (spec) => withMounts(spec, scratch, volume('db')))
+  await f.wait(60_000)
+  t.deepEqual([f.waiting, f.record.move, f.hasEveryWrite], [undefined, undefined, true])
+})
+
 test('a move passes over a node that would reject the task, without copying to it', async (t) => {
   const f = await Fixture.start([database(MOVE)])
   f.disks.checks.rejections.set('n0', 'no such image')

@@ -273,11 +273,11 @@ export function liveTasks(plan: Plan, slot: Pick<Task, 'serviceId' | 'slot'>): r
   return plan.slots.get(slot.serviceId, slot.slot)?.live ?? []
 }
 
-/** Returns those that have mounts, and are assigned to another node than the record names. */
+/** Returns those that have local data, and are assigned to another node than the record names. */
 export function strayTasks(plan: Plan, record: SlotVolumes): Task[] {
   const { nodeId } = record.current
   return liveTasks(plan, record).filter(
-    (task) => task.spec.ContainerSpec.Mounts && !isUnassigned(task) && task.nodeId !== nodeId,
+    (task) => hasLocalData(plan, task) && !isUnassigned(task) && task.nodeId !== nodeId,
   )
 }
 
