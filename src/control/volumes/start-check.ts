@@ -2,6 +2,7 @@
  * Decides, on a task's node, whether the task may start on the volumes that are on the disk. It
  * reads only the node's replica, so it also guards the restarts of a node that is cut off.
  */
+import { identifierFrom } from '../../base/identifiers.ts'
 import { features } from '../../store/features.ts'
 import { requiredVolumes } from '../../store/specs/compose-mounts.ts'
 import { slotVolumesId, type VolumeClaim } from '../../store/tables/slot-volumes.ts'
@@ -172,7 +173,7 @@ function hasBetterData({ store, record }: TaskData, { type }: Mismatch): boolean
 function stepFor({ task, data, claim, found }: Check): VolumeStep | undefined {
   const [{ store }, { name, version: claimed, choice }] = [data, claim]
   if (choice === 'empty' && claimed !== undefined) {
-    const { volumeId } = claimed
+    const volumeId = emptyVolumeId(task, data, claimed.volumeId)
     return found?.version.volumeId === volumeId ? undefined : { type: 'start-empty', volumeId }
   }
   if (found === undefined) {
@@ -188,4 +189,12 @@ function stepFor({ task, data, claim, found }: Check): VolumeStep | undefined {
   // An operator may have chosen older data than that of a silent node, which must not lose its own.
   const mayBeBehind = choice !== undefined && reports.some(({ isLagging }) => isLagging)
   return isBehind || mayBeBehind ? { type: 'branch' } : undefined
+}
+
+/**
+ * Several nodes may carry out one choice before the leader hears of the first. If their volumes had
+ * the same identity, a copy of one would replace the other's writes.
+ */
+function emptyVolumeId({ nodeId }: Task, { current }: TaskData, chosenId: string): string {
+  return nodeId === current.nodeId ? chosenId : identifierFrom('empty', `${chosenId} ${nodeId}`)
 }
