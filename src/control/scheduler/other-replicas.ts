@@ -11,7 +11,8 @@ import { pairedSlot } from '../state/pair-state.ts'
 import { isUnassigned } from '../model/task-state.ts'
 import { overlaps } from '../model/shared-volumes.ts'
 import { formatVolumes } from '../model/task-volumes.ts'
-import { hasLocalData, locationOf } from '../volumes/volume-records.ts'
+import { claimsOf } from '../volumes/claims.ts'
+import { findSlotData, hasLocalData, locationOf } from '../volumes/volume-records.ts'
 
 const NONE: ReadonlyMap<string, string> = new Map()
 
@@ -69,6 +70,19 @@ export function nodesOfStandbyCopies(plan: Plan, task: Task): ReadonlyMap<string
     for (const record of plan.store.find('slotVolumes', 'name', name)) {
       const paired = record.current.volumes.includes(name) && pairedSlot(plan, record)
       if (paired) nodes.set(paired.standby.nodeId, `has a standby's copy of volume ${name}`)
+    }
+  }
+  return nodes
+}
+
+/** A task that is to start empty would rename the volume of another slot on its new node. */
+export function nodesOfOtherOwners(plan: Plan, task: Task): ReadonlyMap<string, string> {
+  const nodes = new Map<string, string>()
+  for (const { name, choice } of findSlotData(plan, task)?.claims ?? []) {
+    for (const record of choice === 'empty' ? plan.store.find('slotVolumes', 'name', name) : []) {
+      const owner = plan.get('services', record.serviceId)?.spec.Name
+      if (owner && claimsOf(record).some((claim) => claim.name === name && !claim.choice))
+        nodes.set(record.current.nodeId, `has volume ${name} of ${owner}.${record.slot}`)
     }
   }
   return nodes

@@ -32,7 +32,7 @@ import {
   mayTakePlace,
 } from './handover-placement.ts'
 import { isHomeReady, reservedNodeId, waitingReason } from './home.ts'
-import { nodesOfOtherReplicas, nodesOfStandbyCopies } from './other-replicas.ts'
+import { nodesOfOtherOwners, nodesOfOtherReplicas, nodesOfStandbyCopies } from './other-replicas.ts'
 import type { Wait } from './pending-queue.ts'
 import type { Ranking } from './ranking.ts'
 import { buildRequirements, type TaskRequirements } from './requirements.ts'
@@ -176,9 +176,8 @@ export class Placement {
 
   #takenNodes(task: Task): ReadonlyMap<string, string> {
     const { plan } = this
-    const taken = nodesOfOtherReplicas(plan, task)
-    if (plan.indexes.standbys.size === 0) return taken
-    const nodes = new Map([...taken, ...nodesOfStandbyCopies(plan, task)])
+    const rules = [nodesOfOtherReplicas, nodesOfOtherOwners, nodesOfStandbyCopies]
+    const nodes = new Map(rules.flatMap((rule) => [...rule(plan, task)]))
     const nodeId = pairedSlot(plan, task)?.standby.nodeId
     return nodeId === undefined ? nodes : nodes.set(nodeId, "has the task's standby")
   }
