@@ -43,8 +43,8 @@ const REPORT_RETRY_MS = 1_000
 
 /** Returns the task's home, or undefined if the task may be assigned to any node. */
 export function findHome(plan: Plan, service: Service, task: Task): Home | undefined {
-  const data = dataOfTask(plan, task, service)
-  if (data !== undefined && isShutOut(plan, task, data)) return undefined
+  const found = dataOfTask(plan, task, service)
+  const data = found && !isShutOut(plan, task, found) ? found : undefined
   const search = new HomeSearch(plan, service, task)
   const paired = search.pairHome(data)
   if (paired !== undefined || !hasLocalData(plan, task)) return paired
@@ -359,10 +359,15 @@ class HomeSearch {
   }
 }
 
-/** Whether a job mounts none of its home's volumes any more, and a standby there has a new one. */
-function isShutOut(plan: Plan, task: Task, { service, current }: TaskData): boolean {
-  if (!isJob(service.spec) || !nodesOfStandbyCopies(plan, task).has(current.nodeId)) return false
-  return !overlaps(locationOf(plan, task, current.nodeId).volumes, current.volumes)
+/**
+ * Whether the task mounts none of its home's volumes any more, and would wait for them in vain:
+ * their move is blocked, or a job's new volume belongs to a standby on that node.
+ */
+function isShutOut(plan: Plan, task: Task, { service, current, move }: TaskData): boolean {
+  const isStuck =
+    move?.phase === 'blocked' ||
+    (isJob(service.spec) && nodesOfStandbyCopies(plan, task).has(current.nodeId))
+  return isStuck && !overlaps(locationOf(plan, task, current.nodeId).volumes, current.volumes)
 }
 
 function usesNetworkOf(guest: TaskData, owner: TaskData): boolean {
