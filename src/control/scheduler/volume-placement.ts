@@ -184,7 +184,7 @@ class HomeSearch {
       const hasCopy = record.copies && live.some((task) => findFailover(plan, task))
       const mustFollow = hasCopy && !this.usableCopy(data)
       const placed = placedTasks(plan, record)
-        .filter((task) => mustFollow || !keepsBeingRejected(task))
+        .filter((task) => mustFollow || !keepsBeingRejected(plan, task))
         .find(({ nodeId }) => nodeId !== home.nodeId)
       const pending = live.findLast(isPending)
       const copy = mustFollow && pending ? findFailover(plan, pending) : undefined
@@ -406,9 +406,10 @@ function placedTasks(plan: Plan, slot: Pick<Task, 'serviceId' | 'slot'>): Task[]
   return liveTasks(plan, slot).filter((task) => !isUnassigned(task) && !isLost(plan, task))
 }
 
-/** The scheduler has tried a second node by this attempt, if there is one. */
-function keepsBeingRejected({ status, attempt }: Task): boolean {
-  return status.state === 'rejected' && attempt >= NODE_FAILURES_MAX
+/** Whether the scheduler has tried a second node if there is one, or the slot is backing off. */
+function keepsBeingRejected({ context }: Plan, task: Task): boolean {
+  const backoffMs = context.observations?.slotFailures.backoffMs(task) ?? 0
+  return task.status.state === 'rejected' && (task.attempt >= NODE_FAILURES_MAX || backoffMs > 0)
 }
 
 function isSuitable({ obstacle }: Home): boolean {
