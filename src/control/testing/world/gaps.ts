@@ -163,6 +163,9 @@ function hasDestination(...[world, slot, isSettled]: Parameters<Excuse>): boolea
     const isUp = isUsable(node) && !unreachable.has(node.id)
     return isAllowed && isUp && hasCapacity(store, slot, node, load)
   })
+  // The scheduler has already found a node, which must then start the task.
+  const placed = tasks.filter((task) => !isUnassigned(task) && task.status.state !== 'running')
+  if (placed.some(({ nodeId }) => usable.some(({ id }) => id === nodeId))) return true
   const open = usable.filter((node) => node.spec.Availability === 'active' && isSettled(node))
   const { spec: TaskTemplate = promotedService(service).spec.TaskTemplate } = tasks.at(-1) ?? {}
   const name = volumeOf({ ...service.spec, TaskTemplate })?.replace(
@@ -174,7 +177,19 @@ function hasDestination(...[world, slot, isSettled]: Parameters<Excuse>): boolea
   const home = usable.find(({ id }) => id === record?.current.nodeId)
   if (home && record?.current.volumes.includes(name) && !isGroupLeaving(store, home, name))
     return true
+  if (isFirstUser(world, slot, name)) return open.length > 0
   return open.some((node) => mayTakeData(world, slot, { name, record, node }))
+}
+
+/** Whether the slot has no data to wait for, and no other slot's data to follow or to avoid. */
+function isFirstUser({ swarm: { store }, disks }: World, slot: WantedSlot, name: string): boolean {
+  const isNear = (site: string | undefined): boolean => (site ?? slot.site) === (slot.site ?? site)
+  const records = store.find('slotVolumes', 'name', name).filter(({ site }) => isNear(site))
+  const holders = store.list('nodes').filter(({ id }) => disks.volumes.has(`${id}/${name}`))
+  if (recordOf(store, slot) || records[0] || holders.map(siteOf).some(isNear)) return false
+  return sharers(store, slot.service)
+    .flatMap(({ id }) => store.find('tasks', 'serviceId', id))
+    .every((task) => isUnassigned(task) || !shouldRun(task) || !isNear(task.site))
 }
 
 /** Slots that share a volume wait for each other if one of them has to take it off its node. */
