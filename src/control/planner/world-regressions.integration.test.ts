@@ -952,6 +952,81 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       withData('db', [MOVE, 'skein.update.first=node.id==n1'], { avoids: 'n1' }),
     ],
   },
+  'partners start empty on two nodes, one of which then gets their standby': {
+    lagMs: 4_000,
+    events: [
+      ['pause', 'n0'],
+      withData('db', ['skein.standby=on', 'skein.volumes.failover-delay=20s']),
+      withData('dump', []),
+      wait(600),
+      ['swap power', 1],
+      ['update', 'db'],
+      wait(12_000),
+      ['start empty', 'db'],
+    ],
+  },
+  'replicas start empty while the other nodes have volumes of the same name': {
+    events: [
+      withData('web', [PIN], { replicas: 7 }),
+      wait(600),
+      ['cut off', 'n1'],
+      wait(20_000),
+      ['start empty', 'web'],
+      wait(600),
+      ['scale', 'web', 2],
+    ],
+  },
+  'a service returns to a volume while the move of its last one is blocked': {
+    sites: 'aabb',
+    events: [
+      withData('db', [PER_SITE, MOVE, 'skein.schedule.after=db'], { volume: 'd' }),
+      withData('db', [], { replicas: 5 }),
+      wait(600),
+      ['rollback', 'db'],
+    ],
+  },
+  'a node is lost while the update of a partner is backing off': {
+    events: [
+      ['pause', 'n0'],
+      withData('db', []),
+      withData('app', []),
+      wait(600),
+      ['update badly', 'db', 1],
+      wait(320_000),
+      ['cut off', 'db'],
+      wait(90_000),
+    ],
+  },
+  'a node is drained for a moment, just after its task has started': {
+    latencyMs: 150,
+    events: [
+      withData('db', []),
+      ['unplug device', 'n0'],
+      ['exclude', 'n1'],
+      wait(300),
+      ['drain', 'n0'],
+    ],
+  },
+  'a slot waits for a lease, and its next task fits nowhere': {
+    events: [
+      ['deploy', { name: 'app', labels: ['skein.partition=single:25s'] }],
+      wait(600),
+      ['shrink passes', 3],
+      ['connect', 'app'],
+      wait(600),
+      ['deploy', { name: 'app', reserves: 'processors', replicas: 7 }],
+      ['update', 'app'],
+    ],
+  },
+  'an update needs both the host port and the last address of the old task': {
+    sites: 'aabbc',
+    events: [
+      ['deploy', { name: 'app', reserves: 'host port', replicas: 7 }],
+      ['connect', 'app', 1],
+      wait(600),
+      ['update', 'app'],
+    ],
+  },
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {

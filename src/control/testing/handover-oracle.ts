@@ -23,10 +23,14 @@ export function watchHandovers(swarm: FakeSwarm): void {
     swarm.latencyMs > 0 && (changedMs.get(id) ?? 0) >= clock.monotonicMs() - swarm.latencyMs
   store.onCommit((commit) => {
     if (commit.type !== 'changes' || !features(store).handovers) return
+    // The scheduler may give a successor another reason in the pass that starts it.
+    const withoutAddress = commit.changes.flatMap(({ table, id, before }) => {
+      return table === 'tasks' && before !== undefined && lacksAddress(before) ? id : []
+    })
     for (const { table, before, after } of commit.changes) {
       if (table !== 'tasks' || before?.desiredState !== 'running') continue
       if (after?.desiredState !== 'shutdown' || [after.id, after.nodeId].some(isRecent)) continue
-      if (hasPreparedSuccessor(swarm, after)) continue
+      if (hasPreparedSuccessor(swarm, after, withoutAddress)) continue
       if (!isOnlyOutdated(swarm, after) && !isDrainedEarly(swarm, after, isRecent)) continue
       const problem = `task ${after.id} was stopped before its successor was prepared`
       swarm.afterEachStep.push(() => assert(false, problem))
@@ -67,13 +71,17 @@ function isDrainedEarly(swarm: FakeSwarm, task: Task, isRecent: (id: string) => 
   })
 }
 
-function hasPreparedSuccessor(swarm: FakeSwarm, task: Task): boolean {
+/** A task cannot be prepared while the old one has the last address of a network. */
+function lacksAddress({ status }: Task): boolean {
+  return status.err?.endsWith('no free address') === true
+}
+
+function hasPreparedSuccessor(swarm: FakeSwarm, task: Task, withoutAddress: string[]): boolean {
   return swarm
     .tasks(task.serviceId)
     .filter((other) => slotKeyOf(other) === slotKeyOf(task) && other.desiredState === 'running')
-    .some(({ status, restartDelay }) => {
-      // A task cannot be prepared while the old one has the last address of a network.
-      if (status.err?.endsWith('no free address')) return true
-      return compareTaskStates(status.state, 'ready') >= 0 || restartDelay !== undefined
+    .some((other) => {
+      if (lacksAddress(other) || withoutAddress.includes(other.id)) return true
+      return compareTaskStates(other.status.state, 'ready') >= 0 || other.restartDelay !== undefined
     })
 }

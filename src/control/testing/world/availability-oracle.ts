@@ -9,12 +9,12 @@ import { isDeepStrictEqual } from 'node:util'
 import { RESTART_BACKOFF_MAX_MS } from '../../../store/specs/restart-backoff.ts'
 import { isPinned, rebalancesAutomatically } from '../../../store/specs/service-labels.ts'
 import { findPair } from '../../../store/specs/standby.ts'
-import type { Node } from '../../../store/tables/nodes.ts'
+import { acceptsNewTasks, type Node } from '../../../store/tables/nodes.ts'
 import type { Service } from '../../../store/tables/services.ts'
 import { slotKey, type Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { isDown, isLost } from '../../model/node-condition.ts'
-import { siteOfSlot } from '../../model/site-slots.ts'
+import { siteOfSlot, slotsAt } from '../../model/site-slots.ts'
 import { slotKeyOf } from '../../model/slot-index.ts'
 import { isCanaryNode, isOnTrial } from '../../model/canaries.ts'
 import { isDirty } from '../../state/outdated-tasks.ts'
@@ -31,6 +31,7 @@ import {
   takesDataAlong,
   usesMacvlan,
   volumeOf,
+  type Place,
 } from './eligible-nodes.ts'
 import type { World } from './world.ts'
 
@@ -83,6 +84,16 @@ const CAUSES: Record<string, (stop: Stop) => boolean> = {
     const isNumbered = volumeOf(service.spec) !== undefined || task.site !== undefined
     const isRemoved = (store.get('tasks', task.id)?.desiredState ?? 'remove') === 'remove'
     return !isGlobal(service.spec) && isRemoved && (slots.size >= count || isNumbered)
+  },
+  /** When a service gets the label again, each site gets back the slots that it had before. */
+  'its site has other slots'({ store, task, service }) {
+    const { site } = groupsOf(store, service).find((group) => group.has(task)) ?? {}
+    if (site === undefined || siteOfSlot(store, service, task.slot) !== undefined) return false
+    return store.find('tasks', 'serviceId', service.id).some(({ slot, meta }) => {
+      return (
+        slotsAt(store, service, site).includes(slot) && meta.createdVersion < service.specVersion
+      )
+    })
   },
   'another task runs in its slot': ({ others }) =>
     others.some(({ status }) => status.state === 'running'),
@@ -216,9 +227,12 @@ class AvailabilityOracle {
     const earlier = store.list('tasks').filter(({ serviceId, status, meta }) => {
       return serviceId === service.id || status.state !== 'assigned' || meta.version < store.index
     })
-    const fits = store
-      .list('nodes')
-      .some((each) => suits(place, each) && hasCapacity(store, place, each, earlier))
+    const nodesFor = (slot: Place): Node[] =>
+      store.list('nodes').filter((n) => suits(slot, n) && hasCapacity(store, slot, n, earlier))
+    const fits = nodesFor(place).length > 0
+    // An earlier update has taken this slot down, and the present one cannot replace its task.
+    const isSkipped = (each: Task): boolean =>
+      fits && isDirty(store, service, each) && !nodesFor({ ...each, service }).some(acceptsNewTasks)
     // On a full network, the new task gets the address that the old one is about to give up.
     const isStuck = ({ status: { err } }: Task): boolean =>
       err !== undefined && (fits || err.includes('no free address'))
@@ -228,7 +242,7 @@ class AvailabilityOracle {
     const isHeldUp = (each: Task): boolean =>
       isLost(store, each) || hasPrimaryDown(each) || (isUnassigned(each) && isStuck(each))
     const down = slots.values().filter((key) => {
-      return live.some((each) => slotKeyOf(each) === key && !isHeldUp(each))
+      return live.some((each) => slotKeyOf(each) === key && !isHeldUp(each) && !isSkipped(each))
     })
     const { length } = down.toArray()
     return length > parallelism ? `as one of ${length}, in spite of the parallelism` : undefined

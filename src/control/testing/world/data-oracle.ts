@@ -171,9 +171,17 @@ export class DataOracle {
     const nowMs = this.#world.swarm.clock.monotonicMs()
     if (isPlaced(before, task) && !isStandby(task) && task.restartDelay === undefined)
       this.#onAssignment(task, name)
+    if (before !== undefined && isStandby(before) && !isStandby(task)) this.#onAdoption(task, name)
     if (task.status.state !== 'running' || before?.status.state === 'running') return
     if (this.#unreported.has(task.id)) this.#unreported.set(task.id, nowMs)
     this.#newWriters.set(task.id, nowMs)
+  }
+
+  /** While a pair is split, a task can win the turn back without starting again. */
+  #onAdoption(task: Task, name: string): void {
+    const writer = this.#writers.get(keyOf(task, name))
+    if (writer !== undefined && task.status.state === 'running' && this.#lacks(task, writer))
+      this.#displaced.set(keyOf(task, name), writer)
   }
 
   #onAssignment(task: Task, name: string): void {
@@ -188,7 +196,8 @@ export class DataOracle {
     if (writer === undefined || writer.nodeId === task.nodeId || !this.#lacks(task, writer)) return
     this.#noteEvictions()
     const sinceMs = this.#world.swarm.clock.monotonicMs() - (this.#evictedMs.get(key) ?? -Infinity)
-    if (sinceMs > DECISION_MS && !this.#isReported(task) && !this.#wasLostAfterMove(task, writer))
+    const isReported = this.#isReported(task) || this.#isReportedByService(task)
+    if (sinceMs > DECISION_MS && !isReported && !this.#wasLostAfterMove(task, writer))
       this.#world.fail(`data: ${key} was moved from ${writer.nodeId} to ${task.nodeId} needlessly`)
   }
 
@@ -202,7 +211,9 @@ export class DataOracle {
   /** Notes the slots that cannot run where they last ran, alone or with their partners. */
   #noteEvictions(): void {
     const { swarm, disks } = this.#world
-    for (const [key, writer] of this.#writers) {
+    // The leader may already be reacting to the eviction of a task that has only just started.
+    const recent = [...this.#newWriters.keys()].flatMap((id) => swarm.store.get('tasks', id) ?? [])
+    for (const writer of [...this.#writers.values(), ...recent]) {
       const node = swarm.store.get('nodes', writer.nodeId)
       const [service] = swarm.store.find('services', 'name', writer.serviceName)
       const canStay = (each: Service): boolean => {
@@ -214,7 +225,7 @@ export class DataOracle {
       }
       const isHome = node !== undefined && isUsable(node) && disks.contents.existFor(writer)
       if (!isHome || service === undefined || !sharers(swarm.store, service).every(canStay))
-        this.#evictedMs.set(key, swarm.clock.monotonicMs())
+        this.#evictedMs.set(keyOf(writer, this.#nameOf(writer) ?? ''), swarm.clock.monotonicMs())
     }
   }
 

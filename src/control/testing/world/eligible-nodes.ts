@@ -43,9 +43,12 @@ export function hasCapacity(
 ): boolean {
   const holding = tasks.filter((task) => !isUnassigned(task) && holdsResources(task))
   const local = holding.filter(({ nodeId }) => nodeId === node.id)
-  const others = [...local, ...movingTo(store, node)].filter((task) => {
-    return !isStandby(task) && (task.serviceId !== service.id || task.slot !== slot)
-  })
+  const isOther = (task: Task): boolean => task.serviceId !== service.id || task.slot !== slot
+  const others = [...local, ...movingTo(store, node)].filter((t) => !isStandby(t) && isOther(t))
+  // A global service has the same slot number on every node, and a standby keeps its address.
+  const onMacvlan = holding.filter(
+    (task) => usesMacvlan(task) && (slot === 0 || isStandby(task) || isOther(task)),
+  )
   const { nanoCpus, memoryBytes } = node.description.resources
   return specsInUse(service).every(({ TaskTemplate: template, EndpointSpec }) => {
     const reserved = (kind: 'NanoCPUs' | 'MemoryBytes'): number =>
@@ -62,7 +65,7 @@ export function hasCapacity(
       !(needsHostPort && others.some(hasHostPort)) &&
       replicas < (template.Placement?.MaxReplicas || Infinity) &&
       local.length < NODE_ADDRESSES &&
-      !(usesMacvlan({ spec: template }) && holding.filter(usesMacvlan).length >= MACVLAN_ADDRESSES)
+      !(usesMacvlan({ spec: template }) && onMacvlan.length >= MACVLAN_ADDRESSES)
     )
   })
 }
