@@ -31,6 +31,7 @@ import { Plan, type LeaseDeadlines, type TaskDecryptor } from '../plan/plan.ts'
 import { enforceConstraints } from './constraint-enforcer.ts'
 import { Scheduler } from '../scheduler/scheduler.ts'
 import { planRemovedService, planService, type ServiceResult } from '../services/service-planner.ts'
+import { tasksMounting } from '../model/shared-volumes.ts'
 import { slotsOfSites } from '../model/site-slots.ts'
 import { StandbyPlanner } from './standby-planner.ts'
 import { isPlaced, isReleased } from '../model/task-state.ts'
@@ -333,6 +334,9 @@ export class Planner {
     this.#markMounting([volume.name], siteOf(store.get('nodes', volume.nodeId)))
     for (const { id } of store.find('services', 'volume', volume.name))
       this.#scheduler.queue.wake(id)
+    // A task may have an earlier spec, whose volumes the index of the services lacks.
+    for (const task of tasksMounting(store, volume.nodeId, [volume.name]))
+      this.#worklist.markSlot(task.serviceId, slotKeyOf(task))
   }
 
   #onTask(before: Task | undefined, after: Task | undefined, nowMs: number): void {
@@ -434,9 +438,8 @@ export class Planner {
     worklist.nodes.add(nodeId)
     this.#scheduler.onNode(nodeId)
     this.#standbys.onNode(nodeId, this.#indexes)
-    for (const task of this.#components.store.find('tasks', 'nodeId', nodeId)) {
+    for (const task of this.#components.store.find('tasks', 'nodeId', nodeId))
       worklist.markSlot(task.serviceId, slotKeyOf(task))
-    }
     for (const record of this.#components.store.find('slotVolumes', 'copyNodeId', nodeId)) {
       if (record.serviceId !== '') worklist.markSlot(record.serviceId, record.slot)
     }
