@@ -99,9 +99,12 @@ export class MovePlanner {
   }
 }
 
-/** Rules out the most common changes, which are those of tasks without mounts. */
+/** Rules out the most common changes, which are those of ordinary tasks without mounts. */
 export function mayAffectVolumes({ table, before, after }: Change): boolean {
-  return table !== 'tasks' || (after ?? before)?.spec.ContainerSpec.Mounts !== undefined
+  if (table !== 'tasks') return true
+  // A slot's data stays on its node while it has any standby.
+  const task = before ?? after
+  return task?.spec.ContainerSpec.Mounts !== undefined || task?.standby !== undefined
 }
 
 /** The moves of one pass. Earlier moves keep the capacity and the names that they have claimed. */
