@@ -9,7 +9,7 @@
 import { FreeResources } from '../../store/specs/generic-resources.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import type { Node } from '../../store/tables/nodes.ts'
-import { holdsResources, type Task } from '../../store/tables/tasks.ts'
+import type { Task } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import { slotKeyOf } from '../model/slot-index.ts'
 import { isOnTrial, promotedService, serviceOnNode } from '../model/canaries.ts'
@@ -79,12 +79,11 @@ function isLeftToUpdate(plan: Plan, task: Task, node: Node): boolean {
 
 /**
  * New constraints do not evict a task whose successor is already being prepared elsewhere, or may
- * be waiting for the standby's node.
+ * be waiting for the node of a standby. That standby may already have been retired for it.
  */
 function enforcedTemplate(plan: Plan, task: Task, node: Node): TaskSpec {
   const { live = [], standbys = [] } = plan.slots.get(task.serviceId, task.slot) ?? {}
-  if ((standbys.some(holdsResources) && live.some(isUnassigned)) || isLeaving(plan, task))
-    return task.spec
+  if ((standbys.length > 0 && live.some(isUnassigned)) || isLeaving(plan, task)) return task.spec
   const service = plan.get('services', task.serviceId)
   if (service === undefined) return task.spec
   // An evicted task of the promoted spec could be replaced on the same node, again and again.
