@@ -12,6 +12,12 @@ const PER_SITE = 'skein.replicas-per-site=1'
 const CANARIES_AT_A = 'skein.update.first=node.labels.skein.site==a'
 const NO_DOWNLOAD = 'skein.download-first=off'
 const PER_SLOT = 'c-{{.Task.Slot}}'
+const PAIRS = {
+  name: 'web',
+  labels: ['skein.standby=on', 'skein.replicas-per-site=2'],
+  replicas: 2,
+  parallelism: 2,
+}
 
 function web(fields: Partial<Deployment> = {}): Event {
   return ['deploy', { name: 'web', order: 'start-first', ...fields }]
@@ -1025,6 +1031,46 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       ['connect', 'app', 1],
       wait(600),
       ['update', 'app'],
+    ],
+  },
+  'a node reports a volume that only the promoted spec mounts': {
+    sites: 'aabbc',
+    lagMs: 4_000,
+    events: [
+      withData('db', [PER_SITE, CANARIES_AT_A, 'skein.standby=on'], { volume: 'd' }),
+      withData('db', [CANARIES_AT_A]),
+      ['swap power', 0],
+      ['drain', 'n1'],
+    ],
+  },
+  'standbys make room for only one successor, and the excluded node changes': {
+    sites: 'aa',
+    events: [
+      ['pause', 'n0'],
+      ['pause', 'n2'],
+      ['deploy', PAIRS],
+      wait(600),
+      ['activate', 'n2'],
+      wait(5_000),
+      ['restart leader'],
+      ['deploy', { ...PAIRS, reserves: 'processors', avoids: 'n1' }],
+      ['spread', 'web'],
+      ['heal'],
+      wait(5_000),
+    ],
+  },
+  'a standby without mounts is retired while the data of a lost canary has to move': {
+    sites: 'aaa',
+    events: [
+      ['deploy', { name: 'db', labels: ['skein.standby=5s', CANARIES_AT_A] }],
+      wait(600),
+      withData('db', ['skein.standby=5s', 'skein.update.first=node.id==n0']),
+      wait(5_000),
+      ['drain', 'n0'],
+      wait(20_000),
+      ['drain', 'n1'],
+      ['drain', 'n2'],
+      wait(5_000),
     ],
   },
 }

@@ -38,6 +38,8 @@ import type { World } from './world.ts'
 /** Covers marking a node down, the longest lease or takeover delay, a restart and late reports. */
 const RECOVERY_MS = 60_000
 const GAP_CHECK_MS = 5_000
+/** The number of failures that a slot may have without a backoff. */
+const FREE_FAILURES = 10
 
 /** A running task that the leader has just stopped, and the state of the store afterwards. */
 interface Stop {
@@ -142,6 +144,10 @@ class AvailabilityOracle {
   #gaps = new Map<string, Gap>()
   /** The nodes that have been unreachable. */
   readonly #returned = new Set<string>()
+  /** The nodes that have left restarts to the leader. */
+  readonly #passive = new Set<string>()
+  /** How many of each slot's tasks have failed or been rejected. */
+  readonly #failures = new Map<string, number>()
   #hasRestartedLeader = false
   #checkAtMs = 0
 
@@ -162,6 +168,7 @@ class AvailabilityOracle {
     world.afterEachEvent.push((type, subject) => {
       for (const [name, { slot }] of this.#gaps)
         if (subject === undefined || dependsOn(store, slot, subject)) this.#gaps.delete(name)
+      if (type === 'stop restarting' && subject !== undefined) this.#passive.add(subject)
       this.#hasRestartedLeader ||= type === 'restart leader'
     })
   }
@@ -170,7 +177,10 @@ class AvailabilityOracle {
     if (!shouldRun(before)) return
     // A task that has been removed from the store was stopped in the state that it had.
     const { state } = (after ?? before).status
-    if (state !== before.status.state && ['running', 'failed', 'rejected'].includes(state))
+    const isNew = state !== before.status.state
+    const hasFailed = isNew && (state === 'failed' || state === 'rejected')
+    if (hasFailed) this.#failures.set(slotKey(before), this.#failuresOf(before) + 1)
+    if (hasFailed || (isNew && state === 'running'))
       this.#takenDown.get(before.serviceId)?.delete(slotKeyOf(before))
     if (state === 'running' && (after === undefined || !shouldRun(after))) this.#onStop(before)
   }
@@ -264,7 +274,7 @@ class AvailabilityOracle {
         !isAnyAway || !(isPatient || this.#returned.has(id))
       if (isServed(world, slot) || excuseFor(world, slot, isSettled) !== undefined) continue
       const { sinceMs = nowMs, hasBackedOff: had = false } = this.#gaps.get(slot.name) ?? {}
-      const hasBackedOff = had || keepsBeingRejected(store, slot)
+      const hasBackedOff = had || slot.tasks.some((task) => this.#isBackingOff(task))
       gaps.set(slot.name, { slot, sinceMs, hasBackedOff })
       const reasons = slot.tasks.map(({ status }) => status.err ?? status.state).join('; ')
       const limitMs = RECOVERY_MS + (hasBackedOff ? RESTART_BACKOFF_MAX_MS : 0)
@@ -272,13 +282,18 @@ class AvailabilityOracle {
     }
     this.#gaps = gaps
   }
-}
 
-/** The history keeps only a few tasks of a slot, and the backoff begins later than that. */
-function keepsBeingRejected(store: StoreView, { service, slot, tasks }: WantedSlot): boolean {
-  const history = store.find('tasks', 'slot', slotKey({ serviceId: service.id, slot }))
-  const rejected = history.filter(({ status }) => status.state === 'rejected')
-  return rejected.length >= 4 && tasks.some((task) => rejected.includes(task))
+  /** Whether the task's slot keeps failing, and only the leader can replace the task. */
+  #isBackingOff(task: Task): boolean {
+    const { state } = task.status
+    const needsLeader =
+      state === 'rejected' || (state === 'failed' && this.#passive.has(task.nodeId))
+    return needsLeader && this.#failuresOf(task) >= FREE_FAILURES
+  }
+
+  #failuresOf(task: Task): number {
+    return this.#failures.get(slotKey(task)) ?? 0
+  }
 }
 
 /** Whether `subject` names a service that uses the slot's volume, or a node that the slot uses. */
