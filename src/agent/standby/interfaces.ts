@@ -106,7 +106,7 @@ export interface PairCopies extends AsyncDisposable {
 export interface Rollback {
   /** When the two nodes last had the same data. */
   readonly fromMs?: number | undefined
-  /** When the other node stopped writing, at the latest. It may be running if it is cut off. */
+  /** When this node took over. The other one may have written for longer, if it was cut off. */
   readonly untilMs: number
   readonly isCopyOld?: boolean | undefined
   /** Set if the other node has had no request from a client in that period, as far as is known. */

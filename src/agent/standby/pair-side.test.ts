@@ -4,7 +4,6 @@ import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
 import { timeoutSignal } from '../../base/testing/until.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
-import { UNUSED } from '../../store/branch-use.ts'
 import { Store } from '../../store/store.ts'
 import { FINAL_COPY_WAIT_MS, RELIEF_TIMEOUT_MS } from '../../store/takeover-rule.ts'
 import { taskDraft } from '../../store/testing/fixtures.ts'
@@ -138,25 +137,4 @@ test('copies are routine until the partner has been silent for long, or a takeov
   copies.a = { state: 'current', isCopying: false }
   hear(PAIR.delayMs)
   t.like(standby.state, { verdict: 'run', isRoutine: false })
-})
-
-test('a rollback lasts until the other task has stopped, even if it had no clients', async (t) => {
-  const clock = new ManualClock()
-  const components: SideComponents = {
-    ...{ clock, log: silentLogger, random: systemRandom, store: new Store() },
-    copyOf: () => ({ state: 'stale' }),
-    isAlone: () => false,
-    wake() {},
-  }
-  const startMs = clock.wallMs()
-  const saved = { turn: 1, use: UNUSED, displaced: UNUSED, rollback: { untilMs: startMs } }
-  const side = new PairSide(components, { ...saved, pair: PAIR, nodeId: 'b' })
-  const ends = []
-  for (const activity of ['idle', 'running', 'running', 'idle', 'idle'] as const) {
-    await clock.advance(1_000)
-    side.rule.onMessage({ id: PAIR.id, turn: 0, activity, use: UNUSED }, clock.monotonicMs())
-    side.update([waitingRunner()])
-    ends.push(Number(side.state.rollback?.untilMs) - startMs)
-  }
-  t.deepEqual(ends, [0, 2_000, 2_000, 4_000, 4_000])
 })

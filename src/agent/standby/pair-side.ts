@@ -164,8 +164,7 @@ export class PairSide {
     const obstacle = isPrimary
       ? undefined
       : (this.#taskObstacle() ?? this.#dataObstacle(copy) ?? this.#networkObstacle())
-    // A task may write without clients, so its figures do not tell when it stopped.
-    this.#followDisplaced(found, isPartnerActive(local) !== isPartnerActive(before))
+    this.#followDisplaced(found)
     const isLong = this.rule.silentMs(clock.monotonicMs()) >= REPORTED_SILENCE_MS
     this.#isConfirmed = isLong && this.rule.isPartnerServing
     this.#hasHadConfirmation = isLong && (this.#hasHadConfirmation || this.#isConfirmed)
@@ -212,20 +211,19 @@ export class PairSide {
     this.#rollback &&= followRollback(this.#rollback, copy, isNewCopy)
   }
 
-  /** Begins a rollback at a takeover, and extends it if the other branch may have grown since. */
-  #followDisplaced({ takenMs: fromMs, isOld: isCopyOld }: PairCopy, hasPartnerRun: boolean): void {
+  /** Begins a rollback at a takeover, and follows what is known of the other branch's use. */
+  #followDisplaced({ takenMs: fromMs, isOld: isCopyOld }: PairCopy): void {
     const [before, { displaced }] = [this.#displaced, this.rule.memory]
     const untilMs = Math.ceil(this.#components.clock.wallMs())
     this.#displaced = displaced
     if (!this.rule.isPrimary) this.#rollback = undefined
-    if (!this.rule.isPrimary || displaced === undefined) return
-    if (displaced === before && !hasPartnerRun) return
-    const isNew = before === undefined || this.#rollback === undefined
+    if (!this.rule.isPrimary || displaced === undefined || displaced === before) return
     // The figures of a node that an operator has replaced cover only the time since its last copy.
     const { use, hasOldPartner } = this.rule.memory
     const isKnown = use?.isChosen !== true && hasOldPartner !== true && displaced.uncountedMs === 0
     const isUnused = isKnown && displaced.requests === 0
-    this.#rollback = { ...(isNew ? { fromMs, isCopyOld } : this.#rollback), untilMs, isUnused }
+    const period = before === undefined ? undefined : this.#rollback
+    this.#rollback = { ...(period ?? { fromMs, untilMs, isCopyOld }), isUnused }
   }
 
   /** A new spec that cannot start is left to the update's failure action, which loses no data. */
@@ -342,10 +340,6 @@ export class PairSide {
     const node = this.#components.store.get('nodes', this.partnerNodeId)
     return `node ${node?.description.hostname ?? this.partnerNodeId}`
   }
-}
-
-function isPartnerActive({ partner }: LocalPair): boolean {
-  return partner?.activity === 'running' || partner?.activity === 'starting'
 }
 
 function hasFailed({ status: { state } }: SlotRunner): boolean {

@@ -41,7 +41,7 @@ function rollbackFindings(
   const { Name, Node, NodeID } = json
   const { fromMs, untilMs, keptAs } = rollback
   const from = fromMs === undefined ? 'the time when their data parted' : timeText(fromMs)
-  // Times are shown in whole seconds, and the period must not end too early.
+  // Times are shown in whole seconds, so round up.
   const until = timeText(untilMs + 999)
   const lacks = `${Name} on ${json.Primary} lacks`
   if (keptAs === undefined) {
@@ -74,8 +74,8 @@ function rollbackFindings(
     {
       Kind: 'standby-rollback',
       Reason:
-        `${lacks} the writes that ${Node} accepted from ${from} to ${until}; ` +
-        `they are on ${Node} in ${formatVolumes(kept)}${remark}`,
+        `${lacks} the writes that ${Node} accepted from ${from} until that node stopped ` +
+        `the task; ${json.Primary} took over by ${until}, and the writes are on ${Node} in ${formatVolumes(kept)}${remark}`,
       Advice:
         `recover what you need, then run on ${Node}: ${removal(kept)}; or, to take the current ` +
         `data out of service and keep it instead, run there: ` +

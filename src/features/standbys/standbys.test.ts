@@ -258,7 +258,7 @@ test('a takeover names the period that it has left behind, and where the writes 
   })
   t.regex(
     at(reasons(), 0),
-    /10:00:00 UTC to 2026-01-01 10:00:41 UTC; they are on host-a in volume db-kept/,
+    /10:00:00 UTC until that node stopped .* by 2026-01-01 10:00:41 UTC, .* host-a in volume db-kept/,
   )
   t.regex(at(reasons(), 0), /run there: skein task take-over --from db-kept-20260101-100100 web.1/)
   const removed = { a: { ...WAITING, turn: 1 }, b: { ...b, rollback: { ...rollback, keptAs } } }
