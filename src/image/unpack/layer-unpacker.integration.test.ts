@@ -414,3 +414,12 @@ rootTest('aborting stops the child', async (t) => {
   controller.abort()
   t.is((await outcome).error?.code, 'ABORTED')
 })
+
+test.serial('an unpacker that cannot start fails only its layer', async (t) => {
+  await using directory = await temporaryDirectory()
+  const { execPath } = process
+  process.execPath = `${directory.path}/removed`
+  t.teardown(() => void (process.execPath = execPath))
+  const { error } = await unpack(directory.path, Buffer.alloc(1024))
+  t.regex(String(error?.message), /cannot start the unpacker: .*ENOENT/)
+})

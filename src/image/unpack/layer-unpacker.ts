@@ -8,13 +8,14 @@
  */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { createHash } from 'node:crypto'
+import { once } from 'node:events'
 import { open, type FileHandle } from 'node:fs/promises'
 import { getCompileCacheDir } from 'node:module'
 import { extname, join } from 'node:path'
 import { isSea } from 'node:sea'
 import type { Readable, Writable } from 'node:stream'
 import type { Clock } from '../../base/clock.ts'
-import { isSwarmError, invalidArgument, SwarmError } from '../../base/errors.ts'
+import { errorText, isSwarmError, invalidArgument, SwarmError } from '../../base/errors.ts'
 import { digestFromHex, type Digest } from '../oci/digest.ts'
 import { DiskReserve } from '../storage/disk-reserve.ts'
 import { decompress } from '../archives/decompression.ts'
@@ -83,11 +84,10 @@ export async function unpackLayer(
   signal: AbortSignal,
 ): Promise<UnpackSummary> {
   const reserve = new DiskReserve(target.directory)
-  const child = await startChild(source.diffId, target)
+  const { child, outcome } = await startChild(source, target)
   const stop = (): void => void child.kill('SIGKILL')
   const timer = clock.after(UNPACK_TIMEOUT_MS, stop)
   signal.addEventListener('abort', stop, { once: true })
-  const outcome = waitForChild(child)
   try {
     if (signal.aborted) stop()
     const content = readVerified(source, target.limits.maxBytes)
@@ -164,7 +164,10 @@ async function* withHashing(
   }
 }
 
-async function startChild(diffId: Digest, target: UnpackTarget): Promise<Child> {
+async function startChild(
+  { digest, diffId }: LayerSource,
+  target: UnpackTarget,
+): Promise<{ child: Child; outcome: Promise<ChildOutcome> }> {
   const request: UnpackRequest = {
     directory: target.directory,
     diffId,
@@ -185,7 +188,13 @@ async function startChild(diffId: Digest, target: UnpackTarget): Promise<Child> 
     const cacheDirectory = getCompileCacheDir()
     const env = cacheDirectory === undefined ? {} : { NODE_COMPILE_CACHE: cacheDirectory }
     const options = { env, cwd: '/', stdio: [...stdio] }
-    return spawn(program, [...args, JSON.stringify(request)], options) as Child
+    const child = spawn(program, [...args, JSON.stringify(request)], options) as Child
+    // Listen before the files are closed, or the child's events could be missed.
+    await once(child, 'spawn').catch((cause: unknown) => {
+      const message = `layer ${digest}: cannot start the unpacker: ${errorText(cause)}`
+      throw new SwarmError('INTERNAL', message, { cause })
+    })
+    return { child, outcome: waitForChild(child) }
   } finally {
     for (const file of files) await file.close()
   }
@@ -250,7 +259,7 @@ function waitForChild(child: Child): Promise<ChildOutcome> {
   const errors = collectText(child.stderr)
   return new Promise((resolve) => {
     child.on('error', (error) =>
-      resolve({ output: '', errors: error.message, exitStatus: 'did not start' }),
+      resolve({ output: '', errors: error.message, exitStatus: 'could not be stopped' }),
     )
     child.on('close', (code, signal) =>
       resolve({
