@@ -149,7 +149,9 @@ export class BranchLedger {
   }
 
   /** Call it with the figures of a partner that is the primary. */
-  onPrimaryHeard({ use }: BranchFigures): void {
+  onPrimaryHeard(figures: BranchFigures): void {
+    const { use } = figures
+    this.#recall(figures)
     // The partner may have forgotten what it did before this node took over.
     const known = this.#displaced && { ...this.#displaced, uncountedMs: 0 }
     this.#rival = use && laterUse(use, known ?? use)
@@ -159,14 +161,14 @@ export class BranchLedger {
   onStandbyHeard(figures: BranchFigures): void {
     const { use } = figures
     if (this.#displaced === undefined || use === undefined) return
-    this.recall(figures)
+    this.#recall(figures)
     this.#displaced = laterUse(this.#displaced, use)
     if (isWorthStoring(this.#displaced, this.#storedDisplaced ?? UNUSED))
       this.#storedDisplaced = this.#displaced
   }
 
   /** Takes back what the partner remembers of this node's branch. */
-  recall({ displaced }: BranchFigures): void {
+  #recall({ displaced }: BranchFigures): void {
     if (displaced === undefined) return
     const hasGap = this.#mayHaveGap && this.#use?.untimedRequests === 0
     const uncountedMs = hasGap ? displaced.uncountedMs : 0
@@ -202,13 +204,16 @@ export class BranchLedger {
     if (isWorthStoring(stored, UNUSED)) this.#stored = this.#use
   }
 
-  /** A node's branch ends only with the confirmation, so it ignores a copy until then. */
   onCopyFound(id: string): void {
-    if (this.#use !== undefined || id === this.#copyId) return
+    if (id === this.#copyId) return
     this.#copyId = id
+    // The copy has replaced any branch. An empty one still lets the node start if no more come.
+    this.#use &&= UNUSED
+    this.#stored &&= UNUSED
+    this.#displaced = this.#storedDisplaced = undefined
     // Figures that do not name the snapshot are older than it.
     const rival = this.#rival
-    this.#rival = rival?.snapshot?.id === id ? sinceSnapshot(rival) : undefined
+    this.#rival = rival && (rival.snapshot?.id === id ? sinceSnapshot(rival) : UNUSED)
   }
 
   /** Call it when both nodes have the same data again. */

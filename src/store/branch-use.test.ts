@@ -44,6 +44,33 @@ test('the requests during a copy still count after it', (t) => {
   t.is(ledger.use?.requests, 700)
 })
 
+test('a copy that replaces a branch ends its figures on both nodes, even if unconfirmed', (t) => {
+  const primary = new BranchLedger({ use: use(3, 0), displaced: use(100, 0) }, 0)
+  const deposed = new BranchLedger({ use: use(100, 0) }, 0)
+  primary.onSnapshot()
+  primary.onSnapshotTaken('first')
+  deposed.onCopyFound('first')
+  primary.addRequests(40)
+  deposed.addRequests(2)
+  const heard = deposed.reconcile(primary.figures)
+  primary.reconcile(deposed.figures)
+  for (const figures of [heard, primary.figures])
+    t.deepEqual([figures.use?.requests, figures.displaced], [40, undefined])
+  t.deepEqual([deposed.use?.requests, deposed.stored.use?.requests], [2, 0])
+})
+
+test('the requests after an unconfirmed copy survive a reboot, however large that copy is', (t) => {
+  const alone = { isServing: false, isHeard: false, isAlone: true, isPartnerServing: false }
+  const ledger = new BranchLedger({ use: use(300, 0) }, 0)
+  ledger.onSnapshot()
+  ledger.onSnapshotTaken('last')
+  ledger.addRequests(20)
+  ledger.advance(alone, 8_000)
+  const rebooted = new BranchLedger(ledger.stored, 0)
+  rebooted.reconcile({ copyId: 'last' })
+  t.is(rebooted.use?.requests, 20)
+})
+
 test('a busy primary that hears its standby stores its figures rarely, if at all', (t) => {
   const writesPerDay = (intervalMs: number): number => {
     const ledger = new BranchLedger({ use: UNUSED }, 0)

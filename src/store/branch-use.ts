@@ -140,6 +140,11 @@ export function withService(use: BranchUse, elapsedMs: number, isCounted: boolea
 
 /** Whether the figures have grown enough to be worth a write. A year needs a few hundred. */
 export function isWorthStoring(use: BranchUse, stored: BranchUse): boolean {
+  // The part in a snapshot may be subtracted later, so the rest has to be as precise.
+  return hasGrown(use, stored) || hasGrown(sinceSnapshot(use), sinceSnapshot(stored))
+}
+
+function hasGrown(use: BranchUse, stored: BranchUse): boolean {
   const factor = 1 + PRECISION
   return use.requests > stored.requests * factor || use.serviceMs > stored.serviceMs * factor
 }

@@ -306,7 +306,7 @@ export class TakeoverRule {
 
   #decideAsStandby(situation: Situation, nowMs: number): Verdict {
     const { activity, data } = situation
-    const standing = this.#standing(situation, nowMs)
+    const standing = this.#standing(situation)
     const isOwnUsable = standing === 'even' || standing === 'ahead'
     // A task that has kept running is not stopped for a branch that may never come back.
     const isStillRunning = standing === 'unknown' && activity === 'running'
@@ -347,15 +347,13 @@ export class TakeoverRule {
   }
 
   /** Compares a deposed primary's branch with the one that has replaced it. */
-  #standing(situation: Situation, nowMs: number): 'none' | 'unknown' | 'behind' | 'even' | 'ahead' {
+  #standing(situation: Situation): 'none' | 'unknown' | 'behind' | 'even' | 'ahead' {
     const [ledger, { data, isLoading }] = [this.#ledger, situation]
     if (ledger.use === undefined || this.#hasOldPartner) return 'none'
     if (isLoading === true) return 'unknown'
     // It takes the turn now, and the partner contests that if its own branch was used more.
     if (ledger.lacksTurn && data !== 'missing') return 'ahead'
     if (data !== 'stale') return 'none'
-    const partner = this.partner(nowMs)
-    if (partner?.turn === this.#turn) ledger.recall(partner)
     const { use, rival } = ledger
     if (rival === undefined) return 'unknown'
     if (rival.isChosen === true || outweighs(rival, use)) return 'behind'

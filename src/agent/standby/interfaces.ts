@@ -68,7 +68,7 @@ export interface PairCopy {
   readonly takenMonotonicMs?: number | undefined
   /** The number of copies since the daemon started. Each one ends the two nodes' branches. */
   readonly count?: number | undefined
-  /** On a primary: changes whenever a copy fixes the data that it will hold. */
+  /** The number of times since the daemon started that this node has begun a copy's snapshot. */
   readonly snapshots?: number | undefined
   /** On a primary: identifies the last of those snapshots, once it has been taken. */
   readonly snapshotId?: string | undefined

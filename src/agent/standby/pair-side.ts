@@ -199,11 +199,10 @@ export class PairSide {
   }
 
   #followCopies(copy: PairCopy): void {
-    const { count = this.#copyCount, snapshots = 0, snapshotId, copyId } = copy
+    const { count = this.#copyCount, snapshots = this.#snapshots, snapshotId, copyId } = copy
     const isNewCopy = count !== this.#copyCount
     this.#copyCount = count
-    // The count starts again in each turn.
-    if (snapshots > 0 && snapshots !== this.#snapshots) this.rule.onSnapshot()
+    if (snapshots !== this.#snapshots) this.rule.onSnapshot()
     this.#snapshots = snapshots
     if (snapshotId !== undefined) this.rule.onSnapshotTaken(snapshotId)
     if (isNewCopy) this.rule.onCopied(this.#components.clock.monotonicMs())

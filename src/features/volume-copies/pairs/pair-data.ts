@@ -58,8 +58,9 @@ export class PairData {
   names: readonly string[]
   /** Why those volumes can never be copied. */
   mountError: string | undefined
-  /** The number of copies since the daemon started. */
+  /** The numbers of copies, and of snapshots for them, since the daemon started. */
   copyCount = 0
+  snapshotCount = 0
   /** Set while the removal of a kept volume waits for replaceable data to make room first. */
   removalWait: { readonly sinceMs: number; readonly bytes: number } | undefined
   readonly #components: PairComponents

@@ -43,7 +43,8 @@ export class PairVolumes implements AsyncDisposable {
   }
 
   get copy(): PairCopy {
-    return { ...this.#side.copy, count: this.data.copyCount, removal: this.data.removal }
+    const { copyCount: count, snapshotCount: snapshots, removal } = this.data
+    return { ...this.#side.copy, count, snapshots, removal }
   }
 
   update(local: LocalPair): void {

@@ -51,7 +51,6 @@ export class PrimarySide {
   #request: string | undefined
   #granted: string | undefined
   #standby: Message<'standbyState'> | undefined
-  #snapshots = 0
   #snapshotId: string | undefined
   #newlyKept: readonly string[] = []
   #error: string | undefined
@@ -85,8 +84,12 @@ export class PrimarySide {
     const { state, error } = data.withAgeLimit({ state: confirmed })
     const { takenMs, takenMonotonicMs } = state === 'missing' ? {} : data
     const [keptAs, isCopying] = [this.#standby?.keptAs, this.#finalCopy?.isPending]
-    const snapshot = { snapshots: this.#snapshots, snapshotId: this.#snapshotId }
-    const progress = { ...snapshot, newlyKept: this.#newlyKept, granted, isCopying }
+    const progress = {
+      snapshotId: this.#snapshotId,
+      newlyKept: this.#newlyKept,
+      granted,
+      isCopying,
+    }
     const limits = this.#limits()
     const pace = {
       intervalMs: this.#pace.intervalMs(limits),
@@ -308,7 +311,7 @@ export class PrimarySide {
   }
 
   #beforeSnapshot(): void {
-    this.#snapshots += 1
+    this.#data.snapshotCount += 1
     this.#snapshotId = undefined
   }
 
