@@ -176,7 +176,7 @@ function problemsOf(world: World, service: Service): string[] {
     ...strays.map(({ nodeId }) => !isStalled && `${name} runs on the ineligible node ${nodeId}`),
     ...slots.map((slot) => {
       const reasons = slot.tasks.map(({ status }) => status.err ?? status.state).join(', ')
-      const isDue = (): boolean => !isExcused(slot) || slot.tasks.some(awaitsLease)
+      const isDue = (): boolean => !isExcused(slot) || slot.tasks.some(isAboutToRun)
       if (!isServed(world, slot)) return isDue() && `${slot.name} is down (${reasons})`
       if (isStalled) return false
       if (slot.tasks.length > 1) return `${slot.name} has several tasks (${reasons})`
@@ -187,8 +187,9 @@ function problemsOf(world: World, service: Service): string[] {
   ].filter((problem) => typeof problem === 'string')
 }
 
-/** A new leader grants no lease until those of the last one have run out. */
-function awaitsLease({ partition, desiredState, status: { state, err } }: Task): boolean {
+/** A failed task is restarted in place. A new leader grants leases once the old ones have ended. */
+function isAboutToRun({ partition, desiredState, status: { state, err } }: Task): boolean {
+  if (state === 'failed') return true
   return partition !== undefined && desiredState === 'running' && state === 'ready' && !err
 }
 
