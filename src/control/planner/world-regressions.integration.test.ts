@@ -1073,6 +1073,16 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       wait(5_000),
     ],
   },
+  'one slot of an update is stuck, and the others fit only in place of standbys': {
+    sites: 'abb',
+    events: [
+      ['pause', 'n1'],
+      ['deploy', PAIRS],
+      wait(5_000),
+      ['deploy', { ...PAIRS, maxPerNode: 1 }],
+      ['update', 'web'],
+    ],
+  },
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {

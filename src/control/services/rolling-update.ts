@@ -24,7 +24,7 @@ import { awaitsHandover, isTakingOver } from '../../store/specs/task-handover.ts
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal, compareTaskStates, type Task } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
-import { hasStopped, isLost } from '../model/node-condition.ts'
+import { hasStopped, isLost, isReady } from '../model/node-condition.ts'
 import type { Slot, SlotKey } from '../model/slot-index.ts'
 import type { Plan } from '../plan/plan.ts'
 import { FitCheck } from '../scheduler/fit-check.ts'
@@ -277,7 +277,13 @@ function canUpdateSafely(
   const { partition: _partition, ...rest } = last
   const contract = withoutUndefined({ partition: newTaskContract(plan.store, spec, last.id) })
   const next = { ...rest, ...contract, specVersion, spec: spec.TaskTemplate }
-  return fit.wouldFit(last.slot === 0 ? next : { ...next, nodeId: '' }, outdated)
+  // The standbys on its node make room for the new task, unless they may have to take over.
+  const yielding = plan.tasksOfNode(last.nodeId).filter((task) => {
+    return (
+      task.standby !== undefined && shouldRun(task) && isReady(plan, task.standby.partnerNodeId)
+    )
+  })
+  return fit.wouldFit(last.slot === 0 ? next : { ...next, nodeId: '' }, [...outdated, ...yielding])
 }
 
 /** Lets one new task have the resources of its old one, unless a slot is empty for that reason. */
