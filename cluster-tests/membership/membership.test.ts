@@ -181,7 +181,7 @@ test.serial(
 function untilInfoMatches(daemon: Daemon, pattern: RegExp): Promise<string> {
   const probe = async (): Promise<string> => {
     const info = await skeinOk(daemon, 'info')
-    if (!pattern.test(info)) throw new Error(info)
+    if (!pattern.test(info)) throw new Error(`${info}\n${daemon.log().slice(-4_000)}`)
     return info
   }
   return until(`${daemon.options.name} to report ${pattern}`, probe, REMOVAL_CHECK_MAX_MS)
