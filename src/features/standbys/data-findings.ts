@@ -74,8 +74,8 @@ function rollbackFindings(
     {
       Kind: 'standby-rollback',
       Reason:
-        `${lacks} the writes that ${Node} accepted from ${from} until that node stopped ` +
-        `the task; ${json.Primary} took over by ${until}, and the writes are on ${Node} in ${formatVolumes(kept)}${remark}`,
+        `${lacks} the writes that ${Node} accepted from ${from} onwards; ` +
+        `they are on ${Node} in ${formatVolumes(kept)}${remark}`,
       Advice:
         `recover what you need, then run on ${Node}: ${removal(kept)}; or, to take the current ` +
         `data out of service and keep it instead, run there: ` +

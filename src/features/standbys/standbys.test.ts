@@ -246,7 +246,7 @@ test('a takeover names the period that it has left behind, and where the writes 
   t.deepEqual((await status({ b })).slice(1), ['standby-unready', 'standby-rollback'])
   t.regex(
     at(reasons(), 1),
-    /web.1 on host-b lacks .* since 2026-01-01 10:00:00 UTC; .* only on host-a/,
+    /web.1 on host-b lacks .* since 2026-01-01 10:00:00 UTC; .* by 2026-01-01 10:00:41 UTC, .* only on host-a/,
   )
   t.regex(at(reasons(), 1), /bring host-a back/)
   await status({ a: { ...WAITING, turn: 1 }, b })
@@ -256,10 +256,7 @@ test('a takeover names the period that it has left behind, and where the writes 
     a: { ...WAITING, turn: 1, keptAs },
     b: { ...b, rollback: { ...rollback, keptAs } },
   })
-  t.regex(
-    at(reasons(), 0),
-    /10:00:00 UTC until that node stopped .* by 2026-01-01 10:00:41 UTC, .* host-a in volume db-kept/,
-  )
+  t.regex(at(reasons(), 0), /10:00:00 UTC onwards; they are on host-a in volume db-kept/)
   t.regex(at(reasons(), 0), /run there: skein task take-over --from db-kept-20260101-100100 web.1/)
   const removed = { a: { ...WAITING, turn: 1 }, b: { ...b, rollback: { ...rollback, keptAs } } }
   t.deepEqual((await status(removed)).slice(1), [])
