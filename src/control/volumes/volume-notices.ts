@@ -4,6 +4,7 @@
  */
 import { shellWord } from '../../base/wording.ts'
 import { MOVE_SETTING, dataPolicy } from '../../store/specs/data-policy.ts'
+import { byKeptTime } from '../../store/specs/local-volume.ts'
 import { VOLUMES_LABEL, VOLUME_COPY_LABEL } from '../../store/specs/service-labels.ts'
 import { findPair } from '../../store/specs/standby.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -196,7 +197,10 @@ function describeStart(store: StoreView, data: SlotData, homeId: string): StartN
     ? `started on a copy from ${timeText(usedCopy.takenMs)}, ` +
       `which was ${ageText(usedCopy.ageMs)} old`
     : others.length > 0 && replaced.length === 0 && 'started on a different volume'
-  const newest = renamed.slice(-KEPT_SHOWN_MAX)
+  // A site that was offline reports its nodes' volumes in any order.
+  const newest = renamed
+    .toSorted((a, b) => byKeptTime(a.volumes[0] ?? '', b.volumes[0] ?? ''))
+    .slice(-KEPT_SHOWN_MAX)
   const parts = [
     start,
     replaced.length > 0 &&

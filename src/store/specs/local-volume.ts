@@ -3,6 +3,7 @@
  * and `o` (mount options). The same rules apply to `volume create` and to a service's mounts.
  * Source: the behaviour of moby `volume/local/local_unix.go`.
  */
+import { byName } from '../../base/wording.ts'
 import { parseBytes } from '../../formats/quantity.ts'
 import type { VolumeVersion } from './volume-version.ts'
 
@@ -189,6 +190,11 @@ export function withoutPasswords(text: string): string {
   const masked = text.replaceAll(PASSWORD_OPTION, '$1********')
   const end = masked.lastIndexOf('@') + 1
   return masked.slice(0, end).replace(/(\/\/[^/:%@]*[:%])[^]*@/, '$1********@') + masked.slice(end)
+}
+
+/** Orders volumes that have been set aside by the times in their names. */
+export function byKeptTime(a: string, b: string): number {
+  return byName(a.slice(a.lastIndexOf('-kept-')), b.slice(b.lastIndexOf('-kept-')))
 }
 
 /** Returns the former name of a volume that has been set aside, or undefined for any other. */

@@ -1,6 +1,5 @@
 /** The labels of the volumes in which a standby has kept diverged data. */
-import { byName } from '../../../base/wording.ts'
-import type { Volume } from '../../../store/specs/local-volume.ts'
+import { byKeptTime, type Volume } from '../../../store/specs/local-volume.ts'
 
 /** Marks a volume in which a standby has kept diverged data. The value is the original name. */
 export const KEPT_LABEL = 'skein.standby.kept-from'
@@ -16,9 +15,5 @@ export function takeoverOf({ labels }: Volume): number {
 
 /** The time in the names orders only the volumes that have no number. */
 export function oldestFirst(a: Volume, b: Volume): number {
-  return takeoverOf(a) - takeoverOf(b) || byName(suffixOf(a), suffixOf(b))
-}
-
-function suffixOf({ name }: Volume): string {
-  return name.slice(name.lastIndexOf('-kept-'))
+  return takeoverOf(a) - takeoverOf(b) || byKeptTime(a.name, b.name)
 }
