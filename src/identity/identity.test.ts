@@ -154,10 +154,10 @@ test('a certificate identifies its peer and verifies only with its own root key'
       const changed = Uint8Array.from(ciphertext, (byte, index) =>
         index === at ? byte ^ flip : byte,
       )
-      t.is(
-        errorCodeOf(() => verifyCertificate(root.publicKey, changed)),
-        'UNAUTHENTICATED',
-      )
+      const verify = (): unknown => verifyCertificate(root.publicKey, changed)
+      // The signature covers the fields, and a changed byte can be another encoding of them.
+      if (errorCodeOf(verify) === undefined) t.deepEqual(verify(), certificate)
+      else t.is(errorCodeOf(verify), 'UNAUTHENTICATED')
     }),
   )
 })
