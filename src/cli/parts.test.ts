@@ -18,7 +18,6 @@ import {
   parseBytes,
   parseCpus,
   parseDuration,
-  parseTimestamp,
   parseUint,
 } from '../formats/quantity.ts'
 import { parseMount } from './flags/mount.ts'
@@ -390,12 +389,4 @@ test('a listen address without a port gets Docker’s default port', (t) => {
   t.is(parseListenAddress('127.0.0.1:7'), '127.0.0.1:7')
   t.is(parseListenAddress('[::1]:7'), '[::1]:7')
   t.is(parseListenAddress('[::1]'), '[::1]:2377')
-})
-
-test('a timestamp can be a date, Unix seconds or a relative duration, and 0 is the epoch', (t) => {
-  const timestamps = ['0', '60.5', '1h30m', '1970-01-01T00:00:02Z', 'soon']
-  t.deepEqual(
-    timestamps.map((text) => parseTimestamp(text, 6_000_000)),
-    [0, 60_500, 600_000, 2_000, NaN],
-  )
 })

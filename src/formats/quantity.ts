@@ -69,16 +69,6 @@ export function parseDuration(text: string): number {
   return Math.round(total)
 }
 
-/**
- * Parses a date, a Unix time in seconds, or a duration before now (`1h30m`) into milliseconds since
- * the epoch. As in Docker, `0` means 1970 and therefore selects everything.
- */
-export function parseTimestamp(text: string, nowMs: number): number {
-  if (/^\d+(\.\d+)?$/.test(text)) return Number(text) * 1000
-  const durationNs = parseDuration(text)
-  return Number.isNaN(durationNs) ? Date.parse(text) : nowMs - durationNs / 1e6
-}
-
 /** The parser for each numeric flag type. */
 export const QUANTITIES = {
   uint: parseUint,

@@ -1,6 +1,6 @@
 /** Docker's `prune` filters, which are the same for every kind of object. */
 import { SwarmError } from '../base/errors.ts'
-import { parseTimestamp } from '../formats/quantity.ts'
+import { TIMESTAMP_FORMS, parseTimestamp } from '../formats/timestamp.ts'
 import type { Filters } from './filters.ts'
 
 export const PRUNE_FILTERS = ['label', 'label!', 'until'] as const
@@ -25,5 +25,5 @@ export function prunePredicate(filters: Filters, nowMs: number): (object: Prunab
 function parseUntil(text: string, nowMs: number): number {
   const timeMs = parseTimestamp(text, nowMs)
   if (!Number.isNaN(timeMs)) return timeMs
-  throw new SwarmError('INVALID_ARGUMENT', `Invalid filter 'until=${text}'`)
+  throw new SwarmError('INVALID_ARGUMENT', `Invalid filter 'until=${text}': use ${TIMESTAMP_FORMS}`)
 }

@@ -6,6 +6,7 @@ import type { IncomingHttpHeaders } from 'node:http'
 import type { Readable } from 'node:stream'
 import { readAtMost } from '../base/bounded-read.ts'
 import { invalidArgument, SwarmError } from '../base/errors.ts'
+import { TIME_FORMS, parseTime } from '../formats/timestamp.ts'
 import type { Requester } from '../identity/requester.ts'
 import { parseJson } from './go-json.ts'
 import type { Caller } from './callers.ts'
@@ -96,9 +97,9 @@ export function versionParameter(request: ApiRequest, subject: string): number {
 export function timeParameter(request: ApiRequest, name: string): number | undefined {
   const text = request.query.get(name) ?? ''
   if (text === '') return undefined
-  const ms = /^\d+(\.\d+)?$/.test(text) ? Number(text) * 1000 : Date.parse(text)
+  const ms = parseTime(text)
   if (!Number.isNaN(ms)) return ms
-  throw invalidArgument(`${name}: "${text}" is not a valid time`)
+  throw invalidArgument(`${name}: "${text}" is not a valid time; use ${TIME_FORMS}`)
 }
 
 /** Reads the body and parses it as JSON. @throws INVALID_ARGUMENT */
