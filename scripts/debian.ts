@@ -128,7 +128,7 @@ export async function makeDebianPackage(
   try {
     const pages = await allPages()
     // Use the checkout's help text, because `program` may be built for another architecture.
-    const overview = execFileSync(join(ROOT, 'skein'), ['--help'], { encoding: 'utf8' })
+    const overview = execFileSync(join(ROOT, 'skein'), ['help', 'commands'], { encoding: 'utf8' })
     write('usr/share/man/man1/skein.1.gz', gzipSync(manPage(pages, overview, version)))
     write('usr/share/bash-completion/completions/skein', completionScript('bash'))
     write('usr/share/zsh/vendor-completions/_skein', completionScript('zsh'))

@@ -26,7 +26,7 @@ export async function allPages(): Promise<readonly Page[]> {
 
 /**
  * Renders the manual page in roff format.
- * @param overview the output of `skein --help`
+ * @param overview the output of `skein help commands`
  */
 export function manPage(pages: readonly Page[], overview: string, version: string): string {
   const verbatim = (text: string): string => {

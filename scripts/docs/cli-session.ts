@@ -53,7 +53,10 @@ export class CliSession {
 
   /** The help page of `command` and of every command below it, keyed by the full command name. */
   async helpPages(command: readonly string[] = []): Promise<Map<string, string>> {
-    const page = await this.output([...command, '--help'])
+    const help = await this.output([...command, '--help'])
+    // Up to 0.4.0, the first help screen listed every command.
+    const isShort = command.length === 0 && help.includes('skein help commands')
+    const page = isShort ? await this.output(['help', 'commands']) : help
     const pages = new Map([[['skein', ...command].join(' '), page]])
     const lists = page.match(/^[\w ]*Commands:\n(?: .*\n)+/gim) ?? []
     for (const name of lists.join('').match(/(?<=^ {2})[a-z][\w-]*/gm) ?? []) {

@@ -18,7 +18,7 @@ export async function buildReferencePages(): Promise<Map<string, string>> {
   using cli = new CliSession(ROOT)
   const help = new Map([...(await cli.helpPages())].toSorted(([a], [b]) => (a < b ? -1 : 1)))
   const daemonHelp = help.get(DAEMON)
-  if (daemonHelp === undefined) throw new Error(`"skein --help" does not list "${DAEMON}"`)
+  if (daemonHelp === undefined) throw new Error(`"skein help commands" does not list "${DAEMON}"`)
   return new Map([
     ['docs/reference/cli.md', buildCliPage(help)],
     ['docs/reference/daemon.md', buildDaemonPage(daemonHelp)],

@@ -64,7 +64,7 @@ const CORE_COMMANDS: Readonly<Record<string, Entry>> = {
     load: async () => (await import('./commands/container/exec.ts')).exec,
   },
   explain: {
-    short: 'Explain where a service or task runs, why it is waiting, and what would help',
+    short: 'Explain where a task runs, why it is waiting, and what would help',
     load: async () => (await import('./commands/service/explain.ts')).explain,
   },
   images: {
@@ -104,7 +104,7 @@ const CORE_COMMANDS: Readonly<Record<string, Entry>> = {
     load: async () => (await import('./commands/service/service-logs.ts')).topLevelLogs,
   },
   ps: {
-    short: 'List containers across the swarm, including tasks that cannot start',
+    short: 'List containers across the swarm, and tasks that cannot start',
     load: async () => (await import('./commands/container/ps.ts')).ps,
   },
   pull: {

@@ -5,7 +5,7 @@ import { shellWords } from '../formats/shell-words.ts'
 import { COMMANDS, GROUPS, groupNamed } from './commands.ts'
 import { findEntry, type Entry } from './parser/entry.ts'
 import { GUESSES, findGuess } from './parser/guesses.ts'
-import { SECTIONS, inSections } from './parser/help-sections.ts'
+import { EVERYDAY_COMMANDS, SECTIONS, inSections } from './parser/help-sections.ts'
 import { HELP_TOPICS } from './parser/help-topics.ts'
 import { parseCommand } from './testing/parse-command.ts'
 import { runInProcess } from './testing/skein.ts'
@@ -35,10 +35,22 @@ function invocations(line: string): string[][] {
   })
 }
 
-test('the main help lists every command once, with the common ones first', async (t) => {
+test('the first help screen fits a terminal, and points to the other commands', async (t) => {
   const { out } = await type('--help')
+  const lines = out.split('\n')
+  t.true(lines.length <= 24, 'the prompt needs a line too')
+  t.deepEqual(
+    lines.filter((line) => line.length > 80),
+    [],
+  )
+  t.deepEqual(out.match(/(?<=^ {2})\S+(?= +[A-Z])/gm), EVERYDAY_COMMANDS.split(' '))
+  t.regex(out, /^ +deploy [^]*'skein help commands'/m)
+  t.is((await type('help help')).out, out)
+})
+
+test('help commands lists every command once', async (t) => {
+  const { out } = await type('help commands')
   const sections = out.match(/^[\w ]* commands:\n(?: .*\n)+/gm) ?? []
-  t.regex(sections[0] ?? '', /^Common commands:\n {2}deploy /)
   const visible = Object.keys({ ...COMMANDS, ...GROUPS }).filter(
     (name) => !COMMANDS[name]?.isHidden,
   )
@@ -51,8 +63,7 @@ test('the main help lists every command once, with the common ones first', async
   )
   const named = Object.values(SECTIONS).flatMap((names) => names.split(' '))
   t.deepEqual(new Set(named).difference(new Set(visible)), new Set())
-  t.regex(out, /^Help topics:\n {2}labels /m)
-  t.is((await type('help help')).out, out)
+  t.regex(out, /^Help topics:\n {2}commands .*\n {2}labels [^]*--context/m)
 })
 
 test('a command that no section names is listed under the other commands', (t) => {
@@ -87,6 +98,10 @@ test('help labels describes every label in the reference', async (t) => {
     [...new Set(page.match(/(?<=`)skein\.[a-z.-]+/g))].toSorted(),
   )
   t.regex(out, /^ {2}skein\.volumes\n {6}Makes a task wait.*\n {6}Value: one of "pin", "move"$/m)
+  const sections = out.split('\n\n').slice(1)
+  for (const section of sections) t.regex(section, /^\w.*\?\n {2}skein\./)
+  t.regex(sections[0] ?? '', /^How do I keep my data when a node is lost\?\n[^]*skein\.backup\n/)
+  t.regex(out, /^ {2}skein\.site=NAME \(on a node\)$/m)
   t.is((await type('__complete -- help lab')).out, 'labels\n')
   t.is((await type('__complete -- help node upd')).out, 'update\n')
 })

@@ -10,7 +10,14 @@ import { CommandError, type Command, type Console } from './parser/command.ts'
 import { COMMANDS, GROUPS, groupNamed } from './commands.ts'
 import { findEntry, type Entry } from './parser/entry.ts'
 import { ApiError, ConnectionError } from '../client/connection.ts'
-import { commandHelp, commandList, groupHelp, programHelp, usageLine } from './parser/help.ts'
+import {
+  commandHelp,
+  commandList,
+  commandsHelp,
+  groupHelp,
+  programHelp,
+  usageLine,
+} from './parser/help.ts'
 import { connectAndRun } from './connect.ts'
 import { isDestructive } from './parser/destructive-commands.ts'
 import { HELP_TOPICS } from './parser/help-topics.ts'
@@ -91,14 +98,13 @@ async function dispatch(args: readonly string[], cli: CliEnvironment): Promise<n
 async function helpText(words: readonly string[], globals: Arguments): Promise<string> {
   const [first, second] = words
   if (first === undefined || ['help', '-h', '--help'].includes(first)) {
-    return programHelp(
-      PROGRAM,
-      topLevelEntries(),
-      commandSummaries(Object.fromEntries(HELP_TOPICS)),
-    )
+    return programHelp(PROGRAM, topLevelEntries())
   }
   const topic = HELP_TOPICS.get(first)
-  if (topic !== undefined) return topic.load()
+  if (topic !== undefined) {
+    const topics = commandSummaries(Object.fromEntries(HELP_TOPICS))
+    return topic.load(() => commandsHelp(PROGRAM, topLevelEntries(), topics))
+  }
   const entry = findEntry(COMMANDS, first)
   if (entry !== undefined && !hasSubcommand(entry, second)) {
     return entryHelp(`skein ${first}`, entry, await entry.load())

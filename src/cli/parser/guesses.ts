@@ -95,6 +95,7 @@ const ADVICE: Readonly<Record<string, Advice>> = {
   'ctx use, context switch, config use-context': ['context use {CONTEXT}'],
   'config current-context': ['context show'],
   labels: ['help labels'],
+  'commands, all': ['help commands'],
 
   ...Object.fromEntries(
     ['service', 'stack', 'node', 'secret', 'config', 'volume', 'network', 'context'].map((kind) => [

@@ -1,12 +1,15 @@
-/** Arranges the top-level commands of `skein --help` by task. */
+/** Arranges the top-level commands for `skein --help` and `skein help commands`. */
 
-/** The commands of each section, in the order in which the help lists them. */
+/** The commands of `skein --help`, which must fit a terminal of 80 columns and 24 lines. */
+export const EVERYDAY_COMMANDS =
+  'deploy status ps logs exec explain timeline ui stack service secret node machine context'
+
+/** The commands of each section, in the order in which `skein help commands` lists them. */
 export const SECTIONS: Readonly<Record<string, string>> = {
-  'Common commands': 'deploy status ps logs exec ui machine context',
-  'Application commands': 'stack service secret config volume network bundle',
+  'Application commands': 'deploy ps logs exec stack service secret config volume network bundle',
   'Monitoring and troubleshooting commands':
-    'explain timeline stats events alert audit inspect port-forward trace doctor support-bundle',
-  'Swarm commands': 'node swarm task info system daemon',
+    'status ui explain timeline stats events alert audit inspect port-forward trace doctor support-bundle',
+  'Swarm commands': 'machine context node swarm task info system daemon',
   'Security commands': 'policy trust identity',
   'Image commands':
     'build image images pull push tag save load import rmi login logout registry builder',

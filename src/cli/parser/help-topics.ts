@@ -2,10 +2,12 @@
 
 export interface HelpTopic {
   readonly short: string
-  readonly load: () => Promise<string>
+  /** @param listCommands renders the list of all commands */
+  readonly load: (listCommands: () => string) => Promise<string> | string
 }
 
-export const HELP_TOPICS: ReadonlyMap<string, HelpTopic> = new Map([
+export const HELP_TOPICS: ReadonlyMap<string, HelpTopic> = new Map<string, HelpTopic>([
+  ['commands', { short: 'All commands and global options', load: (list) => list() }],
   [
     'labels',
     {

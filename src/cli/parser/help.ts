@@ -1,6 +1,6 @@
 /** Renders help texts in Docker's format. */
 import { allFlags, type Command, type Flag } from './command.ts'
-import { inSections, type Summaries } from './help-sections.ts'
+import { EVERYDAY_COMMANDS, inSections, type Summaries } from './help-sections.ts'
 
 /** Maximum width of a help line. */
 const WIDTH = 80
@@ -46,16 +46,29 @@ export function usageLine(path: string, command: Command): string {
   return `Usage:  ${`${path} ${command.usage}`.trimEnd()}`
 }
 
-/** Renders the help of `skein` itself. */
-export function programHelp(program: Command, commands: Summaries, topics: Summaries): string {
+/** Renders the first help screen. */
+export function programHelp(program: Command, commands: Summaries): string {
+  const everyday = new Map(
+    EVERYDAY_COMMANDS.split(' ').map((name) => [name, commands.get(name) ?? '']),
+  )
+  return [
+    `Usage:  skein [--context NAME | --host ADDRESS] COMMAND\n\n${program.short}\n`,
+    listText('Common commands', everyday, nameWidth(everyday)),
+    "To get started, run 'skein machine init USER@HOST', and then 'skein deploy'.\n" +
+      "Run 'skein help commands' for all commands, or 'skein COMMAND --help' for one.\n" +
+      "Run 'skein help labels' for backups, failover, schedules and other features.\n",
+  ].join('\n')
+}
+
+/** Renders `skein help commands`. */
+export function commandsHelp(program: Command, commands: Summaries, topics: Summaries): string {
   const width = nameWidth(commands)
   return [
     `Usage:  skein COMMAND\n\n${program.short}\n`,
     ...[...inSections(commands)].map(([heading, entries]) => listText(heading, entries, width)),
     listText('Help topics', topics, width),
     `Global options (before COMMAND):\n${optionsText(program)}\n`,
-    "To get started, run 'skein machine init USER@HOST', and then 'skein deploy'.\n" +
-      `${helpHint('skein')}Run 'skein help TOPIC' to read a help topic.\n`,
+    `${helpHint('skein')}Run 'skein help TOPIC' to read a help topic.\n`,
   ].join('\n')
 }
 

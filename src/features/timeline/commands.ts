@@ -3,7 +3,7 @@ import type { CliFeature } from '../../cli/feature.ts'
 export const timeline: CliFeature = {
   commands: {
     timeline: {
-      short: 'Show what has happened: problems, power cuts, deployments and crashes',
+      short: 'Show past problems, power cuts, failovers, deployments and crashes',
       load: async () => (await import('./cli/timeline.ts')).timeline,
     },
   },

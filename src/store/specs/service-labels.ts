@@ -1,5 +1,4 @@
 /** The `skein.*` labels of services. One table drives their validation and their help. */
-import { findClosestLabel } from '../../base/suggestions.ts'
 import { isSignal } from '../../formats/signals.ts'
 import { requiredFormat } from '../features.ts'
 import { FIRST_FORMAT } from '../format.ts'
@@ -22,9 +21,8 @@ import { KERNEL_LABELS } from './kernel-options.ts'
 import { LOCALITIES, LOCALITY_LABEL } from './locality.ts'
 import { PARTITION_LABEL, PARTITION_VALUES, isPartitionValue } from './partition-contract.ts'
 import { PUBLISH_LABEL, publishValueProblem } from './published-addresses.ts'
-import { RELABEL_LABEL, relabelWarnings } from './relabel-options.ts'
 import { IDENTITY_LABEL, RUNTIME_LABEL, RUNTIME_NAME_FORM, isRuntimeName } from './run-options.ts'
-import type { Labels, ServiceSpec } from './spec.ts'
+import type { Labels } from './spec.ts'
 import { USERNS_LABEL, USERNS_MODES } from './user-namespace.ts'
 import {
   COPY_AGE_LABEL,
@@ -158,145 +156,175 @@ const FAILOVER_DURATION = accepting(
   FAILOVER_VALUES,
 )
 
-/** Every service label that Skein interprets. */
-export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
-  row(AFFINITY_LABEL, 'Sends each client to the same replica.', oneOf(['client-ip'])),
-  row(
-    AUTOSCALE_LABEL,
-    'Sets the number of replicas from their CPU or memory usage.',
-    parsedBy(parseAutoscalePolicy, 'a policy such as "cpu:70%,min:2,max:10"'),
-    'autoscaling',
-  ),
-  ...rows(BACKUP_LABELS, 'scheduledBackups'),
-  row(
-    CONFIG_UPDATE_LABEL,
-    'Updates configs in running containers, and then sends a signal.',
-    accepting(
-      (value) => configSignal({ [CONFIG_UPDATE_LABEL]: value }) !== undefined,
-      '"signal:" followed by a signal name, such as "signal:HUP"',
+/** The service labels by their purpose, in the order of `skein help labels`. */
+export const LABEL_GROUPS = {
+  data: [
+    row(
+      VOLUMES_LABEL,
+      'Makes a task wait for the node that has its volumes, or take them along.',
+      oneOf([PIN, MOVE]),
+      'slotVolumes',
     ),
-  ),
-  row(
-    DEVICE_RULES_LABEL,
-    'Allows the tasks to use these device numbers.',
-    parsedBy(parseDeviceRules, 'a list of rules, such as "c 188:* rw"'),
-    'runOptions',
-  ),
-  row(
-    DEVICES_LABEL,
-    'Gives the tasks these devices, on nodes that have them.',
-    parsedBy(parseDevices, 'a list of devices, such as "/dev/ttyUSB0,nvidia.com/gpu=all"'),
-    'runOptions',
-  ),
-  row(
-    DOWNLOAD_FIRST_LABEL,
-    'With "off", an update stops a task before it downloads the new image.',
-    ON_OR_OFF,
-    'handovers',
-  ),
-  row(IDENTITY_LABEL, 'Gives the tasks a SPIFFE identity.', ON_OR_OFF, 'identities'),
-  ...rows(KERNEL_LABELS, 'kernelOptions'),
-  ...rows(SINGLE_HOST_LABELS, 'singleHost'),
-  row(
-    LOCALITY_LABEL,
-    "Keeps the service's traffic within the caller's site.",
-    oneOf(LOCALITIES),
-    'siteLocality',
-  ),
-  row(
-    PARTITION_LABEL,
-    'Sets what a task does when its node is cut off.',
-    accepting(isPartitionValue, PARTITION_VALUES),
-    'partitionContracts',
-  ),
-  row(
-    PRIVILEGED_LABEL,
-    'Gives the tasks all capabilities and all devices of their node.',
-    accepting((value) => parsePrivileged(value) !== undefined, '"true" or "false"'),
-    'runOptions',
-  ),
-  row(PROXY_PROTOCOL_LABEL, 'Sends a PROXY header to published TCP ports.', oneOf(['v2'])),
-  row(
-    PUBLISH_LABEL,
-    'Opens published ports only on an address or subnet.',
-    { problem: publishValueProblem, expected: 'a list of ports, such as "127.0.0.1:8091:80"' },
-    'portAddresses',
-  ),
-  row(REBALANCE_LABEL, 'Moves replicas to nodes that join or return.', ON_OR_OFF, 'rebalancing'),
-  row(
-    PER_SITE_LABEL,
-    'Runs this many replicas at each site.',
-    accepting((value) => parsePerSite(value) !== undefined, PER_SITE_VALUES),
-    'siteReplicas',
-  ),
-  row(
-    RUNTIME_LABEL,
-    'Runs the tasks with this runtime, on nodes that offer it.',
-    accepting(isRuntimeName, RUNTIME_NAME_FORM),
-    'runOptions',
-  ),
-  ...rows(SCHEDULE_LABELS, 'scheduledJobs'),
-  // Existing stack files imply this label, so an older format gets a warning instead of an error.
-  row(
-    AFTER_LABEL,
-    'Makes scheduled runs, or each site, wait for these services.',
-    parsedBy(parseJobDependencies, 'a list of services, such as "db,migrate:completed"'),
-  ),
-  row(SCHEDULER_LABEL, 'Sets how the kernel picks a replica.', oneOf(SCHEDULERS)),
-  row(
-    STANDBY_LABEL,
-    'Gives each replica a standby, which takes over without a leader.',
-    accepting((value) => parseStandby(value) !== undefined, STANDBY_VALUES),
-    'standbys',
-  ),
-  row(COPY_INTERVAL_LABEL, 'Sets how often a standby gets a copy.', FAILOVER_DURATION, 'standbys'),
-  row(REMOVE_KEPT_LABEL, 'Lets a full standby remove old kept volumes.', ON_OR_OFF, 'standbys'),
-  row(
-    CANARY_LABEL,
-    'Updates the tasks on the matching nodes first, as canaries.',
-    accepting((value) => /[=!]=/.test(value), CANARY_VALUES),
-    'canaries',
-  ),
-  row(
-    CANARY_WAIT_LABEL,
-    'Updates the other tasks once the canaries have run for this long.',
-    FAILOVER_DURATION,
-    'canaries',
-  ),
-  row(
-    USERNS_LABEL,
-    'Sets whether root in the containers is an unprivileged user on the host.',
-    oneOf(USERNS_MODES),
-    'runOptions',
-  ),
-  row(
-    VOLUMES_LABEL,
-    'Makes a task wait for the node that has its volumes, or take them along.',
-    oneOf([PIN, MOVE]),
-    'slotVolumes',
-  ),
-  ...rows(
-    [
-      cronLabel(
-        VOLUME_COPY_LABEL,
-        "Copies each replica's volumes to another node at these times (UTC).",
+    ...rows(
+      [
+        cronLabel(
+          VOLUME_COPY_LABEL,
+          "Copies each replica's volumes to another node at these times (UTC).",
+        ),
+      ],
+      'volumeMoves',
+    ),
+    row(
+      FAILOVER_DELAY_LABEL,
+      'Waits this long for the node that has the volumes before starting elsewhere.',
+      FAILOVER_DURATION,
+      'volumeIdentities',
+    ),
+    row(
+      COPY_AGE_LABEL,
+      'Waits instead of starting on an older copy, or on an empty volume.',
+      FAILOVER_DURATION,
+      'volumeIdentities',
+    ),
+    ...rows(BACKUP_LABELS, 'scheduledBackups'),
+  ],
+  outages: [
+    row(
+      PARTITION_LABEL,
+      'Sets what a task does when its node is cut off.',
+      accepting(isPartitionValue, PARTITION_VALUES),
+      'partitionContracts',
+    ),
+    row(
+      STANDBY_LABEL,
+      'Gives each replica a standby, which takes over without a leader.',
+      accepting((value) => parseStandby(value) !== undefined, STANDBY_VALUES),
+      'standbys',
+    ),
+    row(
+      COPY_INTERVAL_LABEL,
+      'Sets how often a standby gets a copy.',
+      FAILOVER_DURATION,
+      'standbys',
+    ),
+    row(REMOVE_KEPT_LABEL, 'Lets a full standby remove old kept volumes.', ON_OR_OFF, 'standbys'),
+  ],
+  sites: [
+    row(
+      PER_SITE_LABEL,
+      'Runs this many replicas at each site.',
+      accepting((value) => parsePerSite(value) !== undefined, PER_SITE_VALUES),
+      'siteReplicas',
+    ),
+    row(
+      LOCALITY_LABEL,
+      "Keeps the service's traffic within the caller's site.",
+      oneOf(LOCALITIES),
+      'siteLocality',
+    ),
+  ],
+  replicas: [
+    row(
+      AUTOSCALE_LABEL,
+      'Sets the number of replicas from their CPU or memory usage.',
+      parsedBy(parseAutoscalePolicy, 'a policy such as "cpu:70%,min:2,max:10"'),
+      'autoscaling',
+    ),
+    row(REBALANCE_LABEL, 'Moves replicas to nodes that join or return.', ON_OR_OFF, 'rebalancing'),
+  ],
+  updates: [
+    row(
+      CANARY_LABEL,
+      'Updates the tasks on the matching nodes first, as canaries.',
+      accepting((value) => /[=!]=/.test(value), CANARY_VALUES),
+      'canaries',
+    ),
+    row(
+      CANARY_WAIT_LABEL,
+      'Updates the other tasks once the canaries have run for this long.',
+      FAILOVER_DURATION,
+      'canaries',
+    ),
+    row(
+      DOWNLOAD_FIRST_LABEL,
+      'With "off", an update stops a task before it downloads the new image.',
+      ON_OR_OFF,
+      'handovers',
+    ),
+    row(
+      CONFIG_UPDATE_LABEL,
+      'Updates configs in running containers, and then sends a signal.',
+      accepting(
+        (value) => configSignal({ [CONFIG_UPDATE_LABEL]: value }) !== undefined,
+        '"signal:" followed by a signal name, such as "signal:HUP"',
       ),
-    ],
-    'volumeMoves',
-  ),
-  row(
-    FAILOVER_DELAY_LABEL,
-    'Waits this long for the node that has the volumes before starting elsewhere.',
-    FAILOVER_DURATION,
-    'volumeIdentities',
-  ),
-  row(
-    COPY_AGE_LABEL,
-    'Waits instead of starting on an older copy, or on an empty volume.',
-    FAILOVER_DURATION,
-    'volumeIdentities',
-  ),
-])
+    ),
+  ],
+  schedules: [
+    ...rows(SCHEDULE_LABELS, 'scheduledJobs'),
+    // Existing stack files imply this label, so an older format gets a warning instead of an error.
+    row(
+      AFTER_LABEL,
+      'Makes scheduled runs, or each site, wait for these services.',
+      parsedBy(parseJobDependencies, 'a list of services, such as "db,migrate:completed"'),
+    ),
+  ],
+  traffic: [
+    row(
+      PUBLISH_LABEL,
+      'Opens published ports only on an address or subnet.',
+      { problem: publishValueProblem, expected: 'a list of ports, such as "127.0.0.1:8091:80"' },
+      'portAddresses',
+    ),
+    row(AFFINITY_LABEL, 'Sends each client to the same replica.', oneOf(['client-ip'])),
+    row(SCHEDULER_LABEL, 'Sets how the kernel picks a replica.', oneOf(SCHEDULERS)),
+    row(PROXY_PROTOCOL_LABEL, 'Sends a PROXY header to published TCP ports.', oneOf(['v2'])),
+  ],
+  host: [
+    row(
+      DEVICES_LABEL,
+      'Gives the tasks these devices, on nodes that have them.',
+      parsedBy(parseDevices, 'a list of devices, such as "/dev/ttyUSB0,nvidia.com/gpu=all"'),
+      'runOptions',
+    ),
+    row(
+      DEVICE_RULES_LABEL,
+      'Allows the tasks to use these device numbers.',
+      parsedBy(parseDeviceRules, 'a list of rules, such as "c 188:* rw"'),
+      'runOptions',
+    ),
+    row(
+      PRIVILEGED_LABEL,
+      'Gives the tasks all capabilities and all devices of their node.',
+      accepting((value) => parsePrivileged(value) !== undefined, '"true" or "false"'),
+      'runOptions',
+    ),
+    ...rows(KERNEL_LABELS, 'kernelOptions'),
+    ...rows(SINGLE_HOST_LABELS, 'singleHost'),
+  ],
+  isolation: [
+    row(
+      USERNS_LABEL,
+      'Sets whether root in the containers is an unprivileged user on the host.',
+      oneOf(USERNS_MODES),
+      'runOptions',
+    ),
+    row(
+      RUNTIME_LABEL,
+      'Runs the tasks with this runtime, on nodes that offer it.',
+      accepting(isRuntimeName, RUNTIME_NAME_FORM),
+      'runOptions',
+    ),
+    row(IDENTITY_LABEL, 'Gives the tasks a SPIFFE identity.', ON_OR_OFF, 'identities'),
+  ],
+} satisfies Record<string, readonly Row[]>
+
+/** Every service label that Skein interprets, in alphabetical order. */
+export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map(
+  Object.values(LABEL_GROUPS)
+    .flat()
+    .toSorted(([a], [b]) => (a < b ? -1 : 1)),
+)
 
 /** Returns the problem with each invalid label, by the label's name. */
 export function invalidLabels(labels: Labels = {}): ReadonlyMap<string, string> {
@@ -325,45 +353,6 @@ export function formatForLabels(labels: Labels = {}, before: Labels = {}): numbe
     formats.push(requiredFormat('cdiDevices'))
   }
   return Math.max(FIRST_FORMAT, ...new Set(formats))
-}
-
-/** Warnings about `skein.*` labels that are unknown, or are set on the containers by mistake. */
-export function labelWarnings(spec: ServiceSpec): readonly string[] {
-  const serviceLabels = spec.Labels ?? {}
-  const unknown = Object.keys(serviceLabels).filter((label) => {
-    return label.startsWith('skein.') && !SERVICE_LABELS.has(label)
-  })
-  const containerLabels = Object.keys(spec.TaskTemplate.ContainerSpec.Labels ?? {})
-  const misplaced = containerLabels.filter((label) => {
-    return SERVICE_LABELS.has(label) && serviceLabels[label] === undefined
-  })
-  return [
-    ...unknown.map((label) =>
-      label === RELABEL_LABEL
-        ? `label ${label} has no effect on the service; set it with --container-label`
-        : unknownWarning(label),
-    ),
-    ...relabelWarnings(spec.TaskTemplate.ContainerSpec),
-    ...misplaced.map(
-      (label) =>
-        `container label ${label} has no effect; set it on the service (--label, or deploy.labels in a stack file)`,
-    ),
-    ...containerLabels.flatMap((label) => misspellingWarning(label) ?? []),
-  ]
-}
-
-function unknownWarning(label: string): string {
-  const meant = findClosestLabel(label, SERVICE_LABELS.keys())
-  const hint = meant === undefined ? '' : ` (did you mean ${meant}?)`
-  const supported = [...SERVICE_LABELS.keys()].join(', ')
-  return `label ${label} is unknown and has no effect${hint}; supported labels: ${supported}`
-}
-
-function misspellingWarning(label: string): string | undefined {
-  if (!label.startsWith('skein.') || SERVICE_LABELS.has(label)) return undefined
-  const meant = findClosestLabel(label, SERVICE_LABELS.keys())
-  if (meant === undefined) return undefined
-  return `container label ${label} has no effect; did you mean the service label ${meant}?`
 }
 
 /** Whether a service's tasks wait for the node that has their volumes. */

@@ -48,7 +48,7 @@ const FILTERS = {
 
 export const ps: Command = {
   usage: '[OPTIONS]',
-  short: 'List containers across the swarm, including tasks that cannot start',
+  short: 'List containers across the swarm, and tasks that cannot start',
   examples: [
     {
       help: 'List the containers of a service, including stopped ones',

@@ -6,7 +6,7 @@ import { printObject } from '../inspect.ts'
 
 export const explain: Command = {
   usage: '[OPTIONS] SERVICE|TASK',
-  short: 'Explain where a service or task runs, why it is waiting, and what would help',
+  short: 'Explain where a task runs, why it is waiting, and what would help',
   examples: [
     { help: 'Find out why a service has too few replicas', line: 'skein explain web' },
     { help: 'Show the verdict on every node', line: 'skein explain --all web' },

@@ -13,7 +13,7 @@ const COLUMNS = ['Time', 'Node', 'Kind', 'Subject', 'Message'] as const
 
 export const timeline: Command = {
   usage: '[OPTIONS]',
-  short: 'Show what has happened: problems, power cuts, deployments and crashes',
+  short: 'Show past problems, power cuts, failovers, deployments and crashes',
   examples: [
     { help: 'Show what happened last night', line: 'skein timeline --since 12h' },
     { help: "Show one service's week", line: 'skein timeline --since 168h --service web' },
