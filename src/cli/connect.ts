@@ -33,6 +33,8 @@ export async function connectAndRun(
   context: Surroundings,
 ): Promise<number> {
   const { path, command, args } = invocation
+  const overallExitCode = await command.runOnAllContexts?.(context, args)
+  if (overallExitCode !== undefined) return overallExitCode
   const name = path.replace('skein ', '')
   let host: string
   try {

@@ -3,11 +3,12 @@
  * `ssh` process that runs `skein system dial-stdio` on the remote host. All connections share one
  * SSH login.
  */
-import { spawn } from 'node:child_process'
+import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { Transform } from 'node:stream'
+import { hasErrno } from '../../base/errors.ts'
 import { shellWord } from '../../base/wording.ts'
 import { SshLogin, type LoginOptions } from './ssh-login.ts'
 import { SshMessages } from './ssh-messages.ts'
@@ -33,6 +34,7 @@ interface Forwarding {
   readonly isQuiet: boolean
   /** If set, it receives those messages instead of the terminal. */
   readonly messages: SshMessages | undefined
+  readonly login: SshLogin
 }
 
 /** @param host `ssh://[USER@]HOST[:PORT][/SOCKET]` */
@@ -47,11 +49,12 @@ export async function openSshTunnel(host: string, options: LoginOptions): Promis
   const messages = options.failover && new SshMessages()
   // A long-lived command reconnects while the daemon restarts, and reports any failure that lasts.
   const isQuiet = options.isLongLived || messages !== undefined
-  const later: Forwarding = { args, mayPrompt: false, isQuiet, messages }
+  const later: Forwarding = { args, mayPrompt: false, isQuiet, messages, login }
+  const first = login.isUnattended ? later : { ...later, mayPrompt: true, isQuiet: false }
   const socket = await listenLocally(join(login.directory, 'api.sock'), (client) => {
     loggedIn =
       loggedIn?.then((isLoggedIn) => forwardAfterLogin(client, later, isLoggedIn)) ??
-      forward(client, { args, mayPrompt: true, isQuiet: false, messages })
+      forward(client, first)
   })
   return {
     login,
@@ -121,12 +124,14 @@ function forwardAfterLogin(client: Socket, forwarding: Forwarding, isLoggedIn: b
  * Ctrl-C that is meant for a container does not end them.
  */
 function forward(client: Socket, forwarding: Forwarding): Promise<boolean> {
-  const { args, mayPrompt, isQuiet, messages } = forwarding
+  const { args, mayPrompt, isQuiet, messages, login } = forwarding
   const detached = !mayPrompt
+  // A jump host's `ssh` does not inherit BatchMode, and would ask for a password in a window.
+  const env = { ...process.env, ...(login.isUnattended && { SSH_ASKPASS_REQUIRE: 'never' }) }
   const remote =
     messages === undefined
       ? spawn('ssh', args, { stdio: ['pipe', 'pipe', isQuiet ? 'ignore' : 'inherit'], detached })
-      : spawn('ssh', args, { detached })
+      : spawn('ssh', args, { detached, env })
   messages?.collect(remote, { isQuiet })
   remote.once('error', (error) => {
     if (messages === undefined) process.stderr.write(`ssh: ${error.message}\n`)
@@ -134,7 +139,7 @@ function forward(client: Socket, forwarding: Forwarding): Promise<boolean> {
   })
   // When either side closes, close the other.
   remote.stdin.on('error', () => client.destroy())
-  client.once('close', () => remote.kill())
+  client.once('close', () => (detached && !login.isOpen ? killGroup(remote) : remote.kill()))
   client.pipe(remote.stdin)
   const responses = remote.stdout.pipe(skipToResponse())
   responses.pipe(client)
@@ -144,4 +149,14 @@ function forward(client: Socket, forwarding: Forwarding): Promise<boolean> {
     remote.once('exit', (code) => resolve(code === null || code === 0))
     remote.once('error', () => resolve(false))
   })
+}
+
+/** Also ends a ProxyCommand, which would keep waiting for a silent host after `ssh` has gone. */
+function killGroup({ pid }: ChildProcess): void {
+  try {
+    if (pid !== undefined) process.kill(-pid)
+  } catch (error) {
+    // macOS answers EPERM if the group has only processes that have exited.
+    if (!hasErrno(error, 'ESRCH', 'EPERM')) throw error
+  }
 }

@@ -29,6 +29,8 @@ const TEMPORARY_PATH_BYTES_MAX = 60
 export interface LoginOptions {
   /** If true, the login outlasts idle periods, because a later one cannot ask for a password. */
   readonly isLongLived: boolean
+  /** If true, a login that needs the user fails, and `ssh` never uses the terminal. */
+  readonly isUnattended?: boolean
   /** Set if another host can take over, so that this one is given up sooner. */
   readonly failover?: { readonly timeoutSeconds: number }
 }
@@ -37,21 +39,24 @@ export interface LoginOptions {
 export class SshLogin implements Disposable {
   /** `ssh://[USER@]HOST[:PORT][/SOCKET]` */
   readonly host: string
+  readonly isUnattended: boolean
   /** A temporary directory that only the current user can access. */
   readonly directory = mkdtempSync(join(socketDirectory(), 'skein-ssh-'))
   readonly #controlPath = join(this.directory, 'login')
   readonly #target: string
   readonly #options: readonly string[]
 
-  constructor(host: string, { isLongLived, failover }: LoginOptions) {
+  constructor(host: string, { isLongLived, isUnattended = false, failover }: LoginOptions) {
     const { hostname, username, port } = new URL(host)
     this.host = host
+    this.isUnattended = isUnattended
     this.#target = hostname.replace(/^\[(.*)\]$/, '$1')
     this.#options = [
       `-oConnectTimeout=${failover?.timeoutSeconds ?? CONNECT_TIMEOUT_SECONDS}`,
       `-oControlPath=${this.#controlPath}`,
       `-oControlPersist=${isLongLived ? '1h' : IDLE_TIMEOUT_SECONDS}`,
       ...(isLongLived || failover !== undefined ? [KEEP_ALIVE_OPTION] : []),
+      ...(isUnattended ? ['-oBatchMode=yes'] : []),
       ...(username === '' ? [] : ['-l', decodeURIComponent(username)]),
       ...(port === '' ? [] : ['-p', port]),
     ]

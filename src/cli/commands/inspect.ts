@@ -43,7 +43,7 @@ interface InspectOptions<T> {
  * @throws CommandError
  */
 export async function printObject(
-  { console }: CommandContext,
+  { console }: Pick<CommandContext, 'console'>,
   args: Arguments,
   object: unknown,
 ): Promise<boolean> {

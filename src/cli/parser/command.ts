@@ -102,6 +102,14 @@ export interface Command {
   /** If true, the command keeps connecting for hours, so its SSH login is kept and monitored. */
   readonly isLongLived?: boolean
   /**
+   * Runs before a daemon is selected. Resolves to the exit code, or to undefined if this invocation
+   * is for one daemon and `run` should handle it.
+   */
+  runOnAllContexts?(
+    context: Omit<CommandContext, 'client'>,
+    args: Arguments,
+  ): Promise<number | undefined>
+  /**
    * Resolves to the exit code.
    * @throws CommandError, ApiError
    */

@@ -1,9 +1,12 @@
 /**
  * Chooses the manager that a command talks to, at its first request and again after a failure.
- * Hosts are tried one at a time, because each login may prompt the user. A host gets none of the
- * command's requests until it has shown that it belongs to the context's swarm.
+ * Hosts are tried one at a time if a login may prompt the user. A host gets none of the command's
+ * requests until it has shown that it belongs to the context's swarm.
  */
 import { once } from 'node:events'
+import type { Agent } from 'node:http'
+import { systemClock } from '../../../base/clock.ts'
+import { within } from '../../../base/deadline.ts'
 import { ApiClient, ApiError, ConnectionError, type Failover } from '../../../client/connection.ts'
 import { printableLine } from '../../../base/printable.ts'
 import type { Console } from '../../parser/command.ts'
@@ -19,6 +22,9 @@ import { OTHER_SWARM, probe, type Verdict } from './probe.ts'
 const TIMEOUT_SECONDS = 10
 const LAST_TIMEOUT_SECONDS = 30
 
+/** How long the preferred host is tried alone, if the others can be tried at the same time. */
+const HEAD_START_MS = 3000
+
 const NO_LEADER = 'it has no leader'
 const NOT_RUNNING = 'its daemon is not running'
 
@@ -26,6 +32,23 @@ interface Options {
   /** The CLI command, such as `service ls`. */
   readonly command: string
   readonly isLongLived: boolean
+  /** If true, no login prompts the user, and nothing is printed. */
+  readonly isUnattended?: boolean
+  /** The agent of the command's client, which can then reuse the probe's connection. */
+  readonly agent?: Agent
+}
+
+/** No host of a context can be used. */
+export class NoManagerError extends ConnectionError {
+  /** The reasons on one line: `Connection refused (HOST, HOST); it is locked (HOST)`. */
+  readonly reasons: string
+
+  constructor(message: string, verdicts: ReadonlyMap<string, Verdict>) {
+    super(message)
+    this.reasons = [...Map.groupBy(verdicts, ([, verdict]) => reasonOf(verdict))]
+      .map(([reason, entries]) => `${reason} (${entries.map(([host]) => host).join(', ')})`)
+      .join('; ')
+  }
 }
 
 export class ManagerFailover implements Failover, Disposable {
@@ -71,8 +94,14 @@ export class ManagerFailover implements Failover, Disposable {
 
   async #choose(): Promise<string> {
     this.#isChoosing = true
+    const chosen = new AbortController()
+    const signal = AbortSignal.any([chosen.signal, this.#disposal.signal])
     try {
-      const verdicts = await this.#search()
+      // One connection can fail while its host is fine, so the host in use gets another chance.
+      const queue = new Set([...(this.#used.size > 0 ? [this.host] : []), ...this.#hosts.ordered()])
+      const verdicts = await (this.#options.isUnattended === true
+        ? this.#race(queue, signal)
+        : this.#search(queue, signal))
       const host = this.#best(verdicts)
       this.#adopt(host, verdicts)
       return this.#socketOf(host)
@@ -81,6 +110,7 @@ export class ManagerFailover implements Failover, Disposable {
       throw error
     } finally {
       this.#isChoosing = false
+      chosen.abort()
       for (const [host, tunnel] of this.#tunnels) {
         if (!this.#used.has(host) && this.#tunnels.delete(host)) tunnel[Symbol.dispose]()
       }
@@ -88,20 +118,43 @@ export class ManagerFailover implements Failover, Disposable {
   }
 
   /** Probes hosts until one will do. */
-  async #search(): Promise<ReadonlyMap<string, Verdict>> {
+  async #search(queue: Set<string>, signal: AbortSignal): Promise<ReadonlyMap<string, Verdict>> {
     const verdicts = new Map<string, Verdict>()
-    // One connection can fail while its host is fine, so the host in use gets another chance.
-    const queue = new Set([...(this.#used.size > 0 ? [this.host] : []), ...this.#hosts.ordered()])
     for (const host of queue) {
       const isLast = verdicts.size === queue.size - 1
-      const verdict = await this.#probe(host, isLast ? LAST_TIMEOUT_SECONDS : TIMEOUT_SECONDS)
-      this.#disposal.signal.throwIfAborted()
+      const seconds = isLast ? LAST_TIMEOUT_SECONDS : TIMEOUT_SECONDS
+      const verdict = await this.#probe(host, seconds, signal)
+      signal.throwIfAborted()
       verdicts.set(host, verdict)
       if (this.#willDo(host, verdict)) break
       if (!('managerIds' in verdict)) continue
       for (const named of this.#hosts.addressesOf(verdict.managerIds)) queue.add(named)
     }
     return verdicts
+  }
+
+  /** Probes hosts concurrently until one will do, so that their timeouts do not add up. */
+  async #race(queue: Set<string>, signal: AbortSignal): Promise<ReadonlyMap<string, Verdict>> {
+    const verdicts = new Map<string, Verdict>()
+    const found = Promise.withResolvers<true>()
+    const ask = async (host: string): Promise<void> => {
+      queue.add(host)
+      const verdict = await this.#probe(host, TIMEOUT_SECONDS, signal)
+      signal.throwIfAborted()
+      verdicts.set(host, verdict)
+      if (this.#willDo(host, verdict)) return found.resolve(true)
+      const named = 'managerIds' in verdict ? this.#hosts.addressesOf(verdict.managerIds) : []
+      await Promise.all(named.filter((other) => !queue.has(other)).map(ask))
+    }
+    const [first = this.host, ...others] = queue
+    const firstAsked = ask(first)
+    if (await within(systemClock, HEAD_START_MS, Promise.race([found.promise, firstAsked]))) {
+      return verdicts
+    }
+    await Promise.race([found.promise, Promise.all([firstAsked, ...others.map(ask)])])
+    return new Map(
+      [...verdicts].toSorted(([a], [b]) => [...queue].indexOf(a) - [...queue].indexOf(b)),
+    )
   }
 
   #willDo(host: string, verdict: Verdict): boolean {
@@ -111,10 +164,10 @@ export class ManagerFailover implements Failover, Disposable {
     return verdict.type === 'not-manager' && host === first && !hasSeenSwarm && !isList
   }
 
-  async #probe(host: string, timeoutSeconds: number): Promise<Verdict> {
-    const { command, isLongLived } = this.#options
+  async #probe(host: string, timeoutSeconds: number, signal: AbortSignal): Promise<Verdict> {
+    const { command, isLongLived, isUnattended = false, agent } = this.#options
     if (host.startsWith('ssh:') && !this.#tunnels.has(host)) {
-      const options = { isLongLived, failover: { timeoutSeconds } }
+      const options = { isLongLived, isUnattended, failover: { timeoutSeconds } }
       this.#tunnels.set(host, await openSshTunnel(host, options))
     }
     const tunnel = this.#tunnels.get(host)
@@ -125,8 +178,8 @@ export class ManagerFailover implements Failover, Disposable {
       if (tunnel?.login.isOpen !== false && ++seconds > timeoutSeconds) timeout.abort()
     }, 1000)
     try {
-      const client = new ApiClient(host, command, this.#socketOf(host))
-      return await probe(client, this.#hosts, timeout.signal)
+      const client = new ApiClient(host, command, this.#socketOf(host), agent)
+      return await probe(client, this.#hosts, AbortSignal.any([timeout.signal, signal]))
     } catch (error) {
       if (timeout.signal.aborted) return { type: 'unusable', reason: 'its daemon does not answer' }
       if (error instanceof ApiError) return { type: 'unusable', reason: error.message }
@@ -157,9 +210,10 @@ export class ManagerFailover implements Failover, Disposable {
     const start = all.some(([, verdict]) => reasonOf(verdict) === NOT_RUNNING)
       ? 'Start the daemon on a manager: run `systemctl start skein` or `skein daemon` there.\n'
       : ''
-    throw new ConnectionError(
+    throw new NoManagerError(
       `Cannot connect to any manager of context "${name}":\n${reasonLines(verdicts)}${start}` +
         `${advice}, run: skein context update ${name} --host ssh://USER@HOST`,
+      verdicts,
     )
   }
 
@@ -174,16 +228,20 @@ export class ManagerFailover implements Failover, Disposable {
       const reason = failure
         ? `is unavailable: ${reasonOf(failure)}`
         : `was unavailable a short while ago: ${this.#hosts.recentFailure(previous)?.reason}`
-      this.#console.writeError(`Using the manager ${host}, because ${previous} ${reason}\n`)
+      this.#note(`Using the manager ${host}, because ${previous} ${reason}\n`)
     } else if (isFirstChoice && verdict?.type !== 'manager' && verdicts.size > 1) {
       const problem = `no manager of context "${this.#hosts.name}" is available`
-      this.#console.writeError(`WARNING: ${problem}:\n${reasonLines(verdicts)}`)
+      this.#note(`WARNING: ${problem}:\n${reasonLines(verdicts)}`)
     }
     if (verdict?.type !== 'manager') return
     // An election is over in seconds, so a missing leader is not held against a host.
     const failed = [...verdicts].filter(([, { type }]) => type !== 'manager')
     const reasons = new Map(failed.map(([other, failure]) => [other, reasonOf(failure)]))
     this.#hosts.remember({ ...verdict, host }, reasons)
+  }
+
+  #note(text: string): void {
+    if (this.#options.isUnattended !== true) this.#console.writeError(text)
   }
 
   #socketOf(host: string): string {

@@ -30,6 +30,7 @@ export const status: Command = {
   examples: [
     { help: 'See what is wrong, and how to fix it', line: 'skein status' },
     { help: 'Fail a script if there is a problem', line: 'skein status --check' },
+    { help: 'See all your swarms at a glance', line: 'skein status --all-contexts' },
   ],
   minimum: 0,
   maximum: 0,
@@ -39,8 +40,13 @@ export const status: Command = {
       kind: 'boolean',
       help: 'Confirm with the nodes, and exit with status 1 if there is a problem',
     },
+    { name: 'all-contexts', kind: 'boolean', help: 'Show one line for the swarm of each context' },
     OBJECT_FORMAT_FLAG,
   ],
+  async runOnAllContexts(context, args) {
+    if (!args.flag('all-contexts')) return undefined
+    return await (await import('./all-contexts.ts')).showAllContexts(context, args)
+  },
   async run(context, args) {
     const { client, console } = context
     const api = new SwarmApi(client)
@@ -55,12 +61,12 @@ export const status: Command = {
 }
 
 /** Intended states do not count, because an alert for them would never clear. */
-function failsCheck({ Problems }: StatusReport): boolean {
+export function failsCheck({ Problems }: Pick<StatusReport, 'Problems'>): boolean {
   return Problems.some(({ Intended }) => Intended !== true)
 }
 
 /** Builds the report from the objects of a daemon that is too old to build it. */
-async function deriveReport(api: SwarmApi, nowMs: number): Promise<StatusReport> {
+export async function deriveReport(api: SwarmApi, nowMs: number): Promise<StatusReport> {
   const { localReport, reportFromObjects } = await import('../../../api/problems/status-report.ts')
   const info = await api.info()
   const objects = await Promise.all([
