@@ -27,6 +27,8 @@ export interface Caller {
   /** For example `ann`, or `ann as root` under sudo. */
   readonly user: string
   readonly access: Access | 'none'
+  /** Set if the caller has authenticated with a deploy key, which decides what it may do. */
+  readonly keyId?: string
 }
 
 /** Identifies callers on the API socket. */

@@ -185,6 +185,8 @@ const FIRST_FORMATS = {
   singleHost: 5,
   /** Nodes do not report a pair's routine copies. Older leaders take every report as exact. */
   laggingReports: 5,
+  /** The store has keys that can deploy given stacks. Older leaders would not restrict them. */
+  deployKeys: 5,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

@@ -19,6 +19,7 @@ import { bundles } from './tables/bundles.ts'
 import { channels, rollbackPoints } from './tables/channels.ts'
 import { cluster } from './tables/cluster.ts'
 import { configs } from './tables/configs.ts'
+import { deployKeys } from './tables/deploy-keys.ts'
 import { deploymentData, deployments } from './tables/deployments.ts'
 import { exposures } from './tables/exposures.ts'
 import { identityAuthority } from './tables/identity-authority.ts'
@@ -70,6 +71,7 @@ export const TABLES = {
   exposures,
   deployments,
   deploymentData,
+  deployKeys,
 }
 
 export type TableName = keyof typeof TABLES

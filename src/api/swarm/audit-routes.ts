@@ -27,12 +27,14 @@ const DISPLAY_NAMES: Readonly<Record<string, string>> = {
   lifetimeMs: 'Lifetime',
   roots: 'Roots',
   labelledTokens: 'token',
+  imageOwners: 'ImageOwners',
   uses: 'Uses',
   imageNames: 'image',
   imageCopies: 'prefetch',
   sealedSecrets: 'KeysAndTokens',
   rootPublicKey: 'RootKey',
   keptUntil: 'KeptUntil',
+  deployKeys: 'key',
 }
 
 export function auditRoutes(components: ApiComponents): readonly Route[] {
