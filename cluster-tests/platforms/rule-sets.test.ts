@@ -14,6 +14,7 @@ import { buildBaseRuleset } from '../../src/network/plane/base-ruleset.ts'
 import type { DesiredDataPlane } from '../../src/network/plane/desired-plane.ts'
 import { buildGuardRuleset } from '../../src/network/plane/firewall/port-guard.ts'
 import { buildPolicyRuleset, toKernelRules } from '../../src/network/policy/ruleset.ts'
+import { replyRules } from '../../src/network/uplinks/reply-plan.ts'
 import { wireguardRules } from '../../src/network/wireguard/rules.ts'
 import { masqueradeScript } from '../../src/runtime/bridge-task-networks.ts'
 import { debianTest } from './debian/debian-test.ts'
@@ -95,6 +96,11 @@ const SCRIPTS: Readonly<Record<string, readonly string[]>> = {
   'network/policy/ruleset.ts': FAMILIES.map((family) =>
     buildPolicyRuleset(NAMES, family, POLICY).script(noElements),
   ),
+  'network/uplinks/reply-plan.ts': FAMILIES.map((family) => {
+    const address = family === 'ipv4' ? '192.0.2.1' : '2001:db8::1'
+    const uplinks = [{ address, link: 2, mark: 0xe000_0000 }]
+    return replyRules(family, { copies: [], uplinks, subnets: [address] }).script(noElements)
+  }),
   'network/wireguard/rules.ts': [wireguardRules(DATA_PLANE).script],
   'runtime/bridge-task-networks.ts': [masqueradeScript('sk0', '10.32.1.1/24', ['10.32.0.0/12'])],
 }

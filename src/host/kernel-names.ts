@@ -30,6 +30,9 @@ export const FORWARDING_TABLE = 'skein_forward'
 /** The set of that table that users add devices to. Its name is documented. */
 export const ROUTED_SET = 'routed'
 
+/** The nftables table that makes replies from containers follow the host's source routing. */
+export const UPLINK_TABLE = 'skein_uplinks'
+
 /**
  * Returns the kernel's name for a chain, set, map or counter. nft cannot quote such names, and its
  * releases turn more and more plain words into keywords, as 1.1.6 did with `tunnel`.

@@ -307,13 +307,15 @@ export async function listDataPlaneRules(
   return rules.filter(({ inDevice = '' }) => inDevices.includes(inDevice))
 }
 
-/**
- * Returns the rules that any Skein daemon may have created, or none if the kernel does not
- * support rules for the family.
- */
-export async function listRules(socket: RouteSocket, family: IpFamily): Promise<Rule[]> {
+/** Returns the rules that select a table, or none if the kernel does not support the family. */
+export async function listAllRules(socket: RouteSocket, family: IpFamily): Promise<Rule[]> {
   const messages = await dumpIfSupported(socket, dumpRules(family))
-  const rules = messages.flatMap((message) => decodeRule(message) ?? [])
+  return messages.flatMap((message) => decodeRule(message) ?? [])
+}
+
+/** Returns the rules that any Skein daemon may have created. */
+export async function listRules(socket: RouteSocket, family: IpFamily): Promise<Rule[]> {
+  const rules = await listAllRules(socket, family)
   return rules.filter(({ protocol }) => protocol === RULE_PROTOCOL || protocol === ROUTE_PROTOCOL)
 }
 

@@ -20,6 +20,8 @@ export interface EventFilter {
   /** The sockets through which the component makes its own changes. */
   readonly sockets: { readonly [Name in EventProtocol]?: Pick<NetlinkSocket, 'portId'> }
   isAffectedBy(event: KernelEvent): boolean
+  /** Selects rtnetlink messages by their type, also those that another component caused. */
+  isAffectedByRouting?(type: number): boolean
 }
 
 export type RepairWatch = Pick<RepairLoop, 'request' | 'stop'>
@@ -73,6 +75,9 @@ export class KernelRepairs implements Disposable {
 
   #onMessage(protocol: EventProtocol, message: NetlinkMessage): void {
     const filters = [...this.#loops]
+    for (const [loop, filter] of filters) {
+      if (protocol === 'route' && filter.isAffectedByRouting?.(message.type)) loop.request()
+    }
     // Most events come from our own sockets, and are not worth decoding.
     const isOwn = filters.some(([, { sockets }]) => sockets[protocol]?.portId === message.portId)
     if (isOwn) return

@@ -38,6 +38,7 @@ import { hostRecordFile } from '../../network/host-record.ts'
 import { PlaneTaskNetworks } from './plane-task-networks.ts'
 import type { ClockAndLog } from '../../base/components.ts'
 import { raiseUdpTimeouts } from '../../network/late-replies.ts'
+import { UplinkReplies } from '../../network/uplinks/uplink-replies.ts'
 
 interface KernelComponents extends ClockAndLog {
   readonly limitations?: LimitationReporter
@@ -74,6 +75,7 @@ interface ProbedHost {
   readonly settings: HostSettings
   readonly repairs: KernelRepairs | undefined
   readonly firewall: FirewallWatch | undefined
+  readonly uplinks: UplinkReplies | undefined
   /** Set if this host can have a data plane, which an earlier daemon may have left behind. */
   readonly planeAccess: Native | undefined
   /** Connects tasks when there is no data plane. */
@@ -165,7 +167,8 @@ export class HostKernel {
    * @throws NetlinkError, STORAGE_FULL
    */
   async enableForwarding(family: AddressFamily): Promise<boolean> {
-    const { settings } = this.#host
+    const { settings, uplinks } = this.#host
+    await uplinks?.watch()
     if (family === 'ipv4') return await settings.forward('ipv4')
     return (await forwardIpv6(settings)).includes(true)
   }
@@ -191,7 +194,7 @@ export class HostKernel {
     const load = loadNative()
     const access = load.type === 'absent' ? procSettings() : nativeSettings(load.native)
     const settings = new HostSettings(access, hostRecordFile(options.dataDirectory, log))
-    const { repairs, firewall } = createWatches(components, load)
+    const { repairs, firewall, uplinks } = createWatches(components, load, settings)
     let simpleWatch: Promise<RepairWatch> | undefined
     const watchSimple = async (): Promise<RepairWatch | undefined> =>
       await (simpleWatch ??= repairs && watchSimpleBridge({ repairs, simple, settings }))
@@ -212,6 +215,7 @@ export class HostKernel {
       watchSimple,
       repairs,
       firewall,
+      uplinks,
     }
     const { choice } = dependencies
     if (choice.driver === 'userspace' || load.type === 'absent') {
@@ -241,8 +245,9 @@ export class HostKernel {
 
   /** Opens a node's data plane; undefined in userspace mode. @throws NetlinkError */
   async openPlane(nodeId: string, carrier?: PacketCarrier): Promise<DataPlane | undefined> {
-    const { kernel, settings, guardsPorts } = this.#host
+    const { kernel, settings, guardsPorts, uplinks } = this.#host
     if (kernel === undefined) return undefined
+    await uplinks?.watch()
     const { native } = kernel
     const onRedirectLoaded = (gateway: string): Promise<void> =>
       resetDirectFlows({ native, log: this.#components.log }, [gateway])
@@ -288,7 +293,7 @@ export class HostKernel {
    * @throws RUNTIME_FAILED listing what could not be removed
    */
   async leave(): Promise<void> {
-    const { planeAccess: native, settings, simple } = this.#host
+    const { planeAccess: native, settings, simple, uplinks } = this.#host
     const nodeId = this.#components.swarm.nodeId() || (await settings.claimedNodeId())
     const errors: string[] = []
     const attempt = async (step: () => Promise<unknown>): Promise<void> => {
@@ -307,8 +312,10 @@ export class HostKernel {
       errors.push(...(await plane.remove()))
     }
     await attempt(async () => await this.firewall?.cleanUp({ hasNftables: native !== undefined }))
+    await attempt(async () => await uplinks?.ensure())
     await attempt(() => settings.restore())
     await attempt(async () => await this.#components.onRestored?.())
+    await uplinks?.recheck()
     if (errors.length === 0) return
     throw new SwarmError(
       'RUNTIME_FAILED',
@@ -378,11 +385,14 @@ export class HostKernel {
 function createWatches(
   components: KernelComponents,
   load: NativeLoad,
-): Pick<ProbedHost, 'repairs' | 'firewall'> {
-  if (load.type === 'absent' || !isRoot()) return { repairs: undefined, firewall: undefined }
+  settings: HostSettings,
+): Pick<ProbedHost, 'repairs' | 'firewall' | 'uplinks'> {
+  if (load.type === 'absent' || !isRoot())
+    return { repairs: undefined, firewall: undefined, uplinks: undefined }
   const shared = { ...components, native: load.native }
   const repairs = new KernelRepairs(shared)
-  return { repairs, firewall: new FirewallWatch({ ...shared, repairs }) }
+  const uplinks = new UplinkReplies({ native: load.native, settings, repairs })
+  return { repairs, firewall: new FirewallWatch({ ...shared, repairs }), uplinks }
 }
 
 function isRoot(): boolean {

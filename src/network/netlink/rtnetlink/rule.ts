@@ -1,12 +1,18 @@
 /** Requests and replies for policy routing rules. This module is pure. */
 import { AF_INET, AF_INET6, addressBytes, addressText, parsePrefix } from './address.ts'
 import { Attributes } from '../attributes.ts'
+import { hostOrder } from '../byte-order.ts'
 import type { MessageWriter, NetlinkRequest } from '../message-writer.ts'
 import { NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, headerView } from '../message.ts'
 import type { NetlinkMessage } from '../message.ts'
 import { FRA, FR_ACT_TO_TABLE, RTM } from './route-layout.ts'
 
 const HEADER_BYTES = 12
+const FIB_RULE_INVERT = 0x2
+/** `suppress_prefixlength` is -1 if it is not set. */
+const NOT_SUPPRESSED = 0xffff_ffff
+/** Tunnel IDs, device groups, VRFs, users, protocols, ports, DSCP and flow labels. */
+const OTHER_SELECTORS = [12, 13, 19, 20, 22, 23, 24, 25, 26]
 
 /** A routing rule. Packets that match all its fields are looked up in `table`. */
 export interface Rule {
@@ -23,6 +29,10 @@ export interface Rule {
   readonly destination?: string
   /** Identifies the rule's owner; 0 if unspecified. Stored by kernels since 4.17. */
   readonly protocol?: number
+  /** Routes whose prefix is at most this long are ignored. */
+  readonly suppressPrefixLength?: number
+  /** Set on a decoded rule that is inverted, or has a selector that this type lacks. */
+  readonly hasOtherSelectors?: boolean
 }
 
 /** Adds a rule. Fails with EEXIST if an identical one exists. */
@@ -56,6 +66,11 @@ export function decodeRule(message: NetlinkMessage): Rule | undefined {
     const bytes = attributes.bytes(type)
     return bytes === undefined ? undefined : `${addressText(family, bytes)}/${bits}`
   }
+  const suppressed = attributes.u32(FRA.suppressPrefixLength)
+  const hasOtherSelectors =
+    header.getUint8(3) !== 0 ||
+    (hostOrder.u32(header, 8) & FIB_RULE_INVERT) !== 0 ||
+    OTHER_SELECTORS.some((type) => attributes.has(type))
   const fields = {
     inDevice: attributes.text(FRA.inDevice),
     outDevice: attributes.text(FRA.outDevice),
@@ -64,6 +79,8 @@ export function decodeRule(message: NetlinkMessage): Rule | undefined {
     destination: prefix(FRA.destination, header.getUint8(1)),
     source: prefix(FRA.source, header.getUint8(2)),
     protocol: attributes.u8(FRA.protocol),
+    suppressPrefixLength: suppressed === NOT_SUPPRESSED ? undefined : suppressed,
+    hasOtherSelectors: hasOtherSelectors || undefined,
   }
   const present = Object.entries(fields).filter(([, value]) => value !== undefined)
   return {
@@ -105,6 +122,8 @@ function writeSelectors(writer: MessageWriter, rule: Rule): void {
   if (rule.mark !== undefined) writer.u32(FRA.mark, rule.mark)
   if (rule.mask !== undefined) writer.u32(FRA.mask, rule.mask)
   if (rule.protocol !== undefined) writer.u8(FRA.protocol, rule.protocol)
+  if (rule.suppressPrefixLength !== undefined)
+    writer.u32(FRA.suppressPrefixLength, rule.suppressPrefixLength)
 }
 
 interface RuleHeader {

@@ -17,7 +17,7 @@ import type { RouteChanges, RouteSocket } from '../routes.ts'
  * The priority of these rules. They come after the rules for replies and for tasks on encrypted
  * networks, which select other paths.
  */
-const PRIORITY = RULE_PRIORITY + 11
+export const SUBNET_RULE_PRIORITY = RULE_PRIORITY + 11
 
 /**
  * Updates the rules owned by `bridge` so that there is exactly one for each of `subnets`, which may
@@ -30,12 +30,12 @@ export async function ensureSubnetRules(
 ): Promise<RouteChanges> {
   const mark = ruleOwnerMark(bridge)
   const all = [...(await listRules(socket, 'ipv4')), ...(await listRules(socket, 'ipv6'))]
-  const current = all.filter((rule) => rule.priority === PRIORITY && rule.mark === mark)
+  const current = all.filter((rule) => rule.priority === SUBNET_RULE_PRIORITY && rule.mark === mark)
   const expected = subnets.map((destination): Rule => ({
     family: destination.includes(':') ? 'ipv6' : 'ipv4',
     destination,
     table: TABLE_MAIN,
-    priority: PRIORITY,
+    priority: SUBNET_RULE_PRIORITY,
     protocol: RULE_PROTOCOL,
     mark,
     mask: 0,
