@@ -17,6 +17,7 @@ import type { RemoteContainers, RemoteRequest } from '../containers/remote-conta
 import { HttpServer } from '../http/http-server.ts'
 import type { ApiComponents } from './components.ts'
 import { redactRelayedReply, redactReply } from './access/reader-view.ts'
+import { admitKeyRequest } from './deploy-keys/gates.ts'
 import { errorReply, type Reply } from '../http/reply.ts'
 import { drainableBody, type ApiRequest } from '../http/request.ts'
 import type { Match } from '../http/router.ts'
@@ -161,31 +162,13 @@ class DockerApiServer implements ApiServer {
     const match = await this.#routes.match(method, path)
     const search = new URLSearchParams(query)
     assertNotRestricted(message, match)
-    if (caller !== undefined) authorize(caller, match, search)
+    if (caller !== undefined && caller.keyId === undefined) authorize(caller, match, search)
     if (match === undefined) throw new SwarmError('NOT_FOUND', 'page not found')
-    const target = this.#resolveTarget(path, match.parameters)
-    const requester = { user: caller?.user ?? '', command: commandName(message, path) }
-    auditContainerRequest(this.#components, {
-      method,
-      path,
-      reference: target.parameters['name'],
-      requester,
-    })
-    const remoteRequest: RemoteRequest = {
-      method,
-      path: `/v${apiVersion}${target.path}?${query}`,
-      headers: message.headers,
-      body: message,
-      caller: caller ?? { user: '', access: 'change' },
-      signal,
-    }
-    const relayed = this.#maybeRelay(target, remoteRequest)
-    if (relayed !== undefined) return redactRelayedReply(caller, path, await relayed)
     const request: ApiRequest = {
       method,
       path,
       apiVersion,
-      parameters: target.parameters,
+      parameters: match.parameters,
       query: search,
       headers: message.headers,
       body: drainableBody(message),
@@ -195,10 +178,47 @@ class DockerApiServer implements ApiServer {
       userAgent: message.headers['user-agent'] ?? '',
       isSkeinClient: message.headers[COMMAND_HEADER] !== undefined,
       registryAuth: String(message.headers['x-registry-auth'] ?? ''),
-      requester,
+      requester: { user: caller?.user ?? '', command: commandName(message, path) },
       caller,
     }
-    return redactReply(caller, await this.#handle(match, request, remoteRequest))
+    return await (caller?.keyId === undefined
+      ? this.#dispatch(message, match, request)
+      : this.#dispatchForKey(message, match, { ...request, caller }))
+  }
+
+  /** A request that the key's limits admit is handled like one with full access. */
+  async #dispatchForKey(
+    message: IncomingMessage,
+    match: Match,
+    { caller, ...rest }: ApiRequest & { readonly caller: Caller },
+  ): Promise<Reply> {
+    const isStep = caller.access === 'change'
+    const access = message.headers[ACCESS_HEADER] === 'read' ? 'read' : 'change'
+    const request: ApiRequest = { ...rest, caller: { ...caller, access } }
+    const admitted = await admitKeyRequest(this.#components, match, request, { isStep })
+    return admitted.view(await this.#dispatch(message, match, admitted.request))
+  }
+
+  /** Handles a request that has been authorised, here or on the node that has its container. */
+  async #dispatch(message: IncomingMessage, match: Match, request: ApiRequest): Promise<Reply> {
+    const { method, path, apiVersion, requester, caller, signal } = request
+    const [, query = ''] = (message.url ?? '').split('?', 2)
+    const target = this.#resolveTarget(path, match.parameters)
+    const { parameters } = target
+    const reference = parameters['name']
+    auditContainerRequest(this.#components, { method, path, reference, requester })
+    const remoteRequest: RemoteRequest = {
+      method,
+      path: `/v${apiVersion}${target.path}?${query}`,
+      headers: message.headers,
+      body: message,
+      caller: { user: requester.user, access: caller?.access ?? 'change' },
+      signal,
+    }
+    const relayed = this.#maybeRelay(target, remoteRequest)
+    if (relayed !== undefined) return redactRelayedReply(caller, path, await relayed)
+    const reply = await this.#handle(match, { ...request, parameters }, remoteRequest)
+    return redactReply(caller, reply)
   }
 
   /** Runs the handler, on the node that the route's `{node}` parameter names if it has one. */

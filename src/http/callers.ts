@@ -27,7 +27,10 @@ export interface Caller {
   /** For example `ann`, or `ann as root` under sudo. */
   readonly user: string
   readonly access: Access | 'none'
-  /** Set if the caller has authenticated with a deploy key, which decides what it may do. */
+  /**
+   * Set if a deploy key limits what the caller may do (`api/deploy-keys/`). `access` is then
+   * `none`, or `change` while the leader carries out the key's deployment.
+   */
   readonly keyId?: string
 }
 
@@ -44,7 +47,7 @@ export interface LocalCallers {
 
 /** Reduces a caller's access to reading. An unidentified caller would have full access. */
 export function readOnly(caller: Caller | undefined): Caller {
-  return caller?.access === 'none' ? caller : { user: caller?.user ?? '', access: 'read' }
+  return caller?.access === 'none' ? caller : { user: '', ...caller, access: 'read' }
 }
 
 /** @throws PERMISSION_DENIED, with the name of the required group */

@@ -52,6 +52,20 @@ export interface ApiRequest {
   readonly requester: Requester
   /** The user's access, if known. Streams must mask secrets for read-only users themselves. */
   readonly caller?: Caller | undefined
+  /** Present if the caller is a deploy key. */
+  readonly key?: KeyLimits
+}
+
+/** The checks that depend on a request's body. Each throws PERMISSION_DENIED to refuse it. */
+export interface KeyLimits {
+  /** Receives the actions of a transaction before it is proposed. */
+  admitActions(actions: readonly object[]): Promise<void>
+  /** Lets a handler refuse a service's spec before it reads the objects that the spec names. */
+  admitService(spec: object): Promise<void>
+  /** `field` says where the user has named the image. */
+  admitImageUse(reference: string, field: string): void
+  /** Admits storing images under these names, and records the owners of new repositories. */
+  claimImages(references: readonly string[]): Promise<void>
 }
 
 /**

@@ -50,6 +50,7 @@ export function requireWriter(
   const origin = { ...requester, nodeId }
   const propose = async (actions: readonly Action[], part = 0): ReturnType<Proposer['propose']> => {
     const id = part === 0 ? requestId : identifierFrom('part', `${requestId} ${part}`)
+    if (request.key !== undefined) await request.key.admitActions(actions)
     return await proposer.propose(actions, { ...options, requestId: id, signal, origin })
   }
   let nextPart = 0

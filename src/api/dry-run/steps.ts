@@ -14,6 +14,7 @@ import type { StoreView } from '../../store/view.ts'
 import { parseJson } from '../../http/go-json.ts'
 import { readBody, type ApiRequest } from '../../http/request.ts'
 import { Router, type Match, type Route } from '../../http/router.ts'
+import { admitKeyRequest } from '../deploy-keys/gates.ts'
 import { networkRoutes } from '../networks/network-routes.ts'
 import { nodeRoutes } from '../nodes/node-routes.ts'
 import { secretAndConfigRoutes } from '../secrets/secret-routes.ts'
@@ -105,6 +106,7 @@ export async function loadStepRoutes(real: ApiComponents): Promise<StepRoutes> {
 
 export class StepRunner {
   readonly #store: StoreView
+  readonly #components: ApiComponents
   readonly #router: Router
   readonly #request: ApiRequest
   /** The ID of each secret or config that a step has rotated → the ID of its new version. */
@@ -112,6 +114,7 @@ export class StepRunner {
 
   constructor({ store, components }: ScratchSwarm, routes: StepRoutes, request: ApiRequest) {
     this.#store = store
+    this.#components = components
     this.#request = request
     this.#router = new Router(routes(components))
   }
@@ -124,13 +127,14 @@ export class StepRunner {
     step: Step,
     index: number,
   ): Promise<{ readonly id: string | undefined; readonly warnings: readonly string[] }> {
-    const { handler, parameters } = this.#match(step)
+    const match = this.#match(step)
+    const { handler, parameters } = match
     // The client cannot know the version that an earlier step gives to an object.
     const table = tableNames(TABLES).find((name) => step.Path.startsWith(`/${name}/`))
     const current = table && this.#store.get(table, parameters['id'] ?? '')
     const version = String(current === undefined ? 0 : versionOfSpec(current))
     const body = this.serviceOf(step)?.spec ?? step.Body ?? {}
-    const reply = await handler({
+    const request = {
       ...this.#request,
       isDryRun: true,
       method: step.Method,
@@ -140,7 +144,9 @@ export class StepRunner {
       body: ReadableStream.from([Buffer.from(JSON.stringify(body))]),
       registryAuth: step.RegistryAuth ?? '',
       requestId: identifierFrom('dry run', `${this.#request.requestId} ${index}`),
-    })
+    }
+    const admitted = await admitKeyRequest(this.#components, match, request, { isStep: true })
+    const reply = await handler(admitted.request)
     const { ID, Warnings } = replySchema.parse(reply.type === 'json' ? reply.body : {})
     if (current !== undefined && ID !== undefined) this.#rotatedIds.set(current.id, ID)
     return { id: ID ?? parameters['id'], warnings: Warnings ?? [] }

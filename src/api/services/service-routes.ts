@@ -142,6 +142,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
   assertValidWasmService(resolved.spec)
   const pinned = (await (await serviceAdmission(components, request))?.admit(resolved)) ?? resolved
   const spec = await withAdoptedNetworks(components, request, pinned.spec)
+  await request.key?.admitService(spec)
   const warnings = [
     ...pinned.warnings,
     ...specWarnings(store, spec),
@@ -179,6 +180,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     ? { spec: submitted, warnings: [] }
     : await checkAndPin(components, request, { service, submitted })
   const adopted = await withAdoptedNetworks(components, request, pinned.spec)
+  await request.key?.admitService(resultingSpec(service, { spec: adopted, rollback }))
   // Skein extensions for deployments.
   const maySkip = (name: string): boolean =>
     flag(request, name) && !rollback && version === versionOfSpec(service)

@@ -1,19 +1,27 @@
-/** Applies the swarm's admission rules to a build's base images and RUN steps. */
+/** Applies the swarm's admission rules and a deploy key's limits to a build. */
 import type { BuildGate, BuildOptions, RunSettings, RunStep } from './interfaces.ts'
 import type { BuildPlan } from './dockerfile/stages.ts'
 import type { Trait } from '../../policy/admission/traits.ts'
 import type { LocalAdmission } from '../../api/admission/local-admission.ts'
+import type { KeyLimits } from '../../http/request.ts'
 
 const HOST_NETWORK = { type: 'host-network', subject: "a RUN step on the host's network" } as const
 
-export function buildGate(admission: LocalAdmission, { tags, run }: BuildOptions): BuildGate {
+interface Judges {
+  readonly admission: LocalAdmission | undefined
+  readonly key: KeyLimits | undefined
+}
+
+export function buildGate({ admission, key }: Judges, { tags, run }: BuildOptions): BuildGate {
   const workload = { kind: 'build', name: tags[0] ?? '' } as const
   return {
-    admitName: ({ field, reference }) =>
-      admission.judgeTraits(workload, [{ type: 'image', field, reference }]),
-    admitImage: ({ credentials, ...image }) =>
-      admission.judgeSignature(workload, image, credentials),
-    admitRunSteps: (steps) => admission.judgeTraits(workload, runStepTraits(run, steps)),
+    admitName({ field, reference }) {
+      key?.admitImageUse(reference, field)
+      return admission?.judgeTraits(workload, [{ type: 'image', field, reference }]) ?? []
+    },
+    admitImage: async ({ credentials, ...image }) =>
+      (await admission?.judgeSignature(workload, image, credentials)) ?? [],
+    admitRunSteps: (steps) => admission?.judgeTraits(workload, runStepTraits(run, steps)) ?? [],
   }
 }
 

@@ -25,11 +25,12 @@ async function build(
   components: ApiComponents & BuilderComponents,
   request: ApiRequest,
 ): Promise<Reply> {
-  const { body: context, requester, signal } = request
+  const { body: context, requester, signal, key } = request
   const options = decodeBuildOptions(request)
   const credentials = decodeRegistryConfig(request.registryConfig ?? '')
   const admission = await localAdmission(components, request)
-  const gate = admission && buildGate(admission, options)
+  await key?.claimImages(options.tags)
+  const gate = buildGate({ admission, key }, options)
   const isQuiet = flag(request, 'q')
   return await jsonStream(async (lines) => {
     const log = new BuildOutput(lines, isQuiet, buildWarnings(request))

@@ -41,11 +41,18 @@ export function packRoutes(components: ApiComponents & PackComponents): readonly
   ]
 }
 
-function importOptions({ query, signal }: ApiRequest): ImportOptions {
+function importOptions({ query, signal, key }: ApiRequest): ImportOptions {
   const size = query.get('frameBytes') ?? ''
   if (!/^\d{1,15}$/.test(size)) {
     throw new SwarmError('INVALID_ARGUMENT', `frameBytes: "${size}" is not a number of bytes`)
   }
   const source = query.get('source') === 'channel' ? 'channel' : undefined
-  return { base: query.get('base') || undefined, source, frameBytes: Number(size), signal }
+  const admitNames = key?.claimImages.bind(key)
+  return {
+    base: query.get('base') || undefined,
+    source,
+    frameBytes: Number(size),
+    signal,
+    admitNames,
+  }
 }

@@ -82,7 +82,8 @@ async function runSteps(run: Run, request: StoredRequest, stack: DesiredStack): 
   const executor = new Executor({ ...run.context, journal, followsIncomplete }, plan, request)
   // The client has validated the stack, but another deployment may have changed it since.
   const hasWaited = (earlier?.meta.version ?? 0) > run.record.meta.createdVersion
-  if (hasWaited && !run.hasStarted)
+  // A deploy key's client is not trusted to have done so.
+  if ((hasWaited || run.record.keyId !== undefined) && !run.hasStarted)
     await validatePlan(api.client, plan, () => ({ NeedsImage: false, awaitsBuild: false }))
   if (plan.problems.length > 0) {
     const lines = plan.problems.map(({ message }) => message)

@@ -1,11 +1,13 @@
 /** Carries out a deployment that returns a stack to its state before its last change. */
 import { isJob } from '../../api/problems/task-history.ts'
 import type { ServiceJson } from '../../api/services/service-json.ts'
+import { isSwarmError } from '../../base/errors.ts'
 import { nameList } from '../../base/wording.ts'
 import { DeploymentStop, resultOf } from '../../stack/result.ts'
 import { restoreRecord } from '../../stack/rollback/bundle-record.ts'
 import { Rollback } from '../../stack/rollback/rollback.ts'
 import { StepWaits } from '../../stack/step-waits.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { channelId } from '../../store/tables/channels.ts'
 import { converge } from './convergence.ts'
 import type { StoredRequest } from './request.ts'
@@ -32,6 +34,7 @@ export async function rollBackStack(run: Run, request: StoredRequest): Promise<v
     { ...point, changes },
   )
   if (!run.hasStarted) {
+    await assertKeyMayRestore(run, point.specs)
     // A channel rolls back a migration that hangs.
     if (request.Unattended !== true)
       await spareMigrations(run, request, await rollback.affectedServices())
@@ -52,6 +55,28 @@ export async function rollBackStack(run: Run, request: StoredRequest): Promise<v
     faults.length === 0 ? result : resultOf('failed', ...faults, ...(result?.Reasons ?? [])),
     () => undone.map(({ id }) => ({ type: 'remove', table: 'deploymentData', id })),
   )
+}
+
+/** Each step is checked too, but a refusal there would leave the stack half restored. */
+async function assertKeyMayRestore(
+  { store, record }: Run,
+  specs: readonly ServiceSpec[],
+): Promise<void> {
+  if (record.keyId === undefined) return
+  const { KeyScope } = await import('../../policy/deploy-keys/key-scope.ts')
+  const { assertStacksConfined, serviceExcesses } =
+    await import('../../policy/deploy-keys/profile.ts')
+  try {
+    const scope = KeyScope.of(store, record.keyId)
+    assertStacksConfined(scope)
+    for (const spec of specs)
+      scope.assertGranted(`restore service ${spec.Name}`, serviceExcesses(scope, spec))
+  } catch (error) {
+    if (!isSwarmError(error)) throw error
+    throw new DeploymentStop(
+      resultOf('failed', ...error.message.split('\n'), 'Nothing was changed.'),
+    )
+  }
 }
 
 async function spareMigrations(

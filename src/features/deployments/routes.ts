@@ -72,6 +72,11 @@ async function submit(components: ApiComponents, request: ApiRequest): Promise<v
   const [stack, { requestId: id, requester }] = [parameter(request, 'name'), request]
   if (!/^[A-Za-z0-9][\w.-]{0,254}$/.test(stack)) throw invalidArgument('invalid stack name')
   const body = await readRequest(request)
+  const keyId = request.caller?.keyId
+  if (keyId !== undefined && body.Bundle !== undefined)
+    throw new SwarmError('PERMISSION_DENIED', 'a deploy key may not apply a bundle')
+  if (body.Stack !== undefined && store.list('deployKeys').length > 0)
+    (await import('../../policy/deploy-keys/taken-names.ts')).assertNamesFree(store, stack)
   // A rollback that has to wait may find something to undo by then.
   if (body.Stack === undefined && queueOf(store, stack).length === 0)
     (await import('./rollback-point.ts')).undoneBy(store, stack, body)
@@ -90,6 +95,7 @@ async function submit(components: ApiComponents, request: ApiRequest): Promise<v
   }))
   const record = {
     ...requester,
+    ...(keyId !== undefined && { keyId }),
     id,
     stack,
     partCount: parts.length,

@@ -70,7 +70,7 @@ export class Run {
 
   constructor(components: RunComponents, deployment: Deployment) {
     const { store, clock, signal, connect } = components
-    const { id, stack, user, command, progress, deployed, ownedLabels } = deployment
+    const { id, stack, user, keyId, command, progress, deployed, ownedLabels } = deployment
     this.components = components
     this.id = id
     this.name = stack
@@ -83,7 +83,7 @@ export class Run {
     this.ownedLabels = Object.fromEntries(Object.entries(earlier).filter(([key]) => names.has(key)))
     const client = new ApiClient('the leader', command, (): Duplex => {
       signal.throwIfAborted()
-      return connect({ user, access: 'change' })
+      return connect({ user, access: 'change', ...(keyId !== undefined && { keyId }) })
     })
     this.api = new SwarmApi(client)
     this.context = {

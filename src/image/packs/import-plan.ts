@@ -56,7 +56,9 @@ export async function planImport(
     }
     images.push({ ...image, tree, isCurrent: await isCurrent(components, image, catalogue) })
   }
-  components.naming().validateNames(images.flatMap(({ name }) => name ?? []))
+  const names = images.flatMap(({ name }) => name ?? [])
+  components.naming().validateNames(names)
+  await options.admitNames?.(names)
   const planner = new ContentPlanner(components, images, options)
   for (const summary of catalogue.unchanged) await planner.addUnchanged(summary)
   for (const entry of catalogue.entries) await planner.addEntry(entry)

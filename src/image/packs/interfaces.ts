@@ -45,6 +45,8 @@ export interface ImportOptions {
   readonly frameBytes: number
   /** Set if a channel has supplied the pack, so that its images may expire. */
   readonly source?: 'channel' | undefined
+  /** Receives the names that the pack would assign, and rejects if the caller may not. */
+  readonly admitNames?: ((names: readonly string[]) => Promise<void>) | undefined
   readonly signal: AbortSignal
 }
 

@@ -91,6 +91,8 @@ export interface Deployment extends StoredObject {
   readonly number: number
   readonly user: string
   readonly command: string
+  /** The deploy key that submitted it, whose limits apply to each step. */
+  readonly keyId?: string
   /** The number of parts that hold the request. */
   readonly partCount: number
   readonly isRollback: boolean

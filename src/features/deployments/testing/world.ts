@@ -10,6 +10,7 @@ import { manager } from '../../../cli/testing/skein.ts'
 import { withoutEncryption } from '../../../cli/testing/without-encryption.ts'
 import { contentOf } from '../../../control/commands/secret-commands.ts'
 import { FakeSwarm } from '../../../control/testing/fake-swarm.ts'
+import type { Caller } from '../../../http/callers.ts'
 import { fileReferences } from '../../../store/specs/file-references.ts'
 import type { Service } from '../../../store/tables/services.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
@@ -30,6 +31,8 @@ class World {
   readonly swarm: FakeSwarm
   readonly store: StoreView
   readonly fixture: ApiFixture
+  /** The user of the next requests. */
+  caller: Caller = { user: 'ann', access: 'change' }
   #fileCount = 0
 
   constructor(t: ExecutionContext, swarm: FakeSwarm, store: StoreView, fixture: ApiFixture) {
@@ -67,11 +70,11 @@ class World {
 
   readonly skein = (line: string, expected = 0): Promise<string> => this.#start(line).end(expected)
 
-  readonly deploy = (project: object, command = 'deploy'): Client => {
+  readonly deploy = (project: object, command = 'deploy', stack = 's'): Client => {
     const file = join(this.fixture.components.dataDirectory, `${this.#fileCount++}.yml`)
     writeFileSync(file, JSON.stringify(project))
     const resolution = command.includes('--resolve-image') ? '' : ' --resolve-image=never'
-    return this.#start(`${command}${resolution} -c ${file} s`)
+    return this.#start(`${command}${resolution} -c ${file} ${stack}`)
   }
 
   readonly service = (name: string): Service | undefined =>
@@ -117,10 +120,11 @@ export async function setUp(t: ExecutionContext): Promise<World> {
   const fixture = await manager({
     context: () => ({ nodeId: 'n0', store, proposer, leaderFailures }),
     replica: { store, proposer },
-    callers: { identify: () => ({ user: 'ann', access: 'change' }) },
+    callers: { identify: () => world.caller },
   })
   t.teardown(() => Promise.all([fixture.close(), swarm.depose()]))
-  return new World(t, swarm, store, fixture)
+  const world: World = new World(t, swarm, store, fixture)
+  return world
 }
 
 export const QUICK = { update_config: { monitor: '1ms' }, rollback_config: { monitor: '1ms' } }
