@@ -1,10 +1,12 @@
 /** Selects the daemon that a command talks to, connects to it and runs the command. */
+import { at } from '../base/assert.ts'
 import { ApiClient, ApiError, ConnectionError } from '../client/connection.ts'
 import { isDaemonAbsent, type RequestLine } from '../client/connection-errors.ts'
 import { DEFAULT_CONTEXT, readContexts, suggestContext } from './client/contexts.ts'
 import type { ContextHosts } from './client/failover/context-hosts.ts'
 import { hostFlag, resolveHost, selectedAddress, selectedContext } from './client/hosts.ts'
 import type { SshTunnel } from './client/ssh-connection.ts'
+import { featureHooks } from './commands.ts'
 import { defaultSocketPath } from './default-paths.ts'
 import type { Arguments } from './parser/arguments.ts'
 import { CommandError, type Command, type CommandContext } from './parser/command.ts'
@@ -36,6 +38,8 @@ export async function connectAndRun(
   const overallExitCode = await command.runOnAllContexts?.(context, args)
   if (overallExitCode !== undefined) return overallExitCode
   const name = path.replace('skein ', '')
+  await using keyClient = command.needsNoDaemon ? undefined : await openKeyClient(context, name)
+  if (keyClient !== undefined) return await runWith(invocation, { ...context, client: keyClient })
   let host: string
   try {
     host = selectHost(invocation, context)
@@ -56,6 +60,16 @@ export async function connectAndRun(
     hosts?.rememberFirst({ hasEnteredSwarm: /^swarm (?:init|join|restore)$/.test(name) })
   }
   return exitCode
+}
+
+/** Returns a client that uses `SKEIN_KEY`, if that is set. @throws CommandError */
+export async function openKeyClient(
+  context: Surroundings,
+  command: string,
+): Promise<(ApiClient & AsyncDisposable) | undefined> {
+  const { deployKey: key } = context
+  if (key === undefined) return undefined
+  return await at(featureHooks('keyClient'), 0)(context, { key, command })
 }
 
 async function runWith({ command, args }: Invocation, context: CommandContext): Promise<number> {

@@ -7,7 +7,10 @@ export type CliEnvironment = Omit<CommandContext, 'client'>
 
 /** Returns the environment of the current process. */
 export function processEnvironment(): CliEnvironment {
+  const deployKey = process.env['SKEIN_KEY']
+  delete process.env['SKEIN_KEY']
   return {
+    deployKey,
     console: processConsole(),
     environment: new Proxy(process.env, { get: readVariable }),
     now: () => Date.now(),

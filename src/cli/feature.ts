@@ -1,4 +1,5 @@
 import type { Clock } from '../base/clock.ts'
+import type { ApiClient } from '../client/connection.ts'
 import type { BuilderName } from './flags/builder-flag.ts'
 import type { Entry, Group } from './parser/entry.ts'
 import type { CommandContext } from './parser/command.ts'
@@ -22,6 +23,11 @@ export interface CliFeature {
   readonly doctorChecks?: readonly FeatureCheck[]
   /** Removes the feature's resources outside the data directory, for `skein daemon --purge`. */
   readonly purge?: (dataDirectory: string, clock: Clock) => Promise<void>
+  /** Returns a client that uses a deploy key. It connects when it makes its first request. */
+  readonly keyClient?: (
+    context: Omit<CommandContext, 'client'>,
+    options: { readonly key: string; readonly command: string },
+  ) => Promise<ApiClient & AsyncDisposable>
   /** Prepares the builds of `skein stack deploy --build`. */
   readonly prepareBuilds?: (
     context: CommandContext,

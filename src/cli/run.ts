@@ -34,8 +34,8 @@ export const PROGRAM: Command = {
       short: 'H',
       kind: 'string',
       help:
-        'Daemon to connect to: unix:///path or ssh://[USER@]HOST ' +
-        '(overrides SKEIN_HOST and DOCKER_HOST)',
+        'Daemon to connect to: unix:///path, ssh://[USER@]HOST or, with SKEIN_KEY, ' +
+        'skein://HOST[:PORT] (overrides SKEIN_HOST and DOCKER_HOST)',
     },
     {
       name: 'context',

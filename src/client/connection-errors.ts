@@ -84,7 +84,7 @@ export function connectionErrorText(error: NodeJS.ErrnoException, attempt: Attem
   return `error during connect to ${host}: ${error.message}${advice}`
 }
 
-function unknownOutcome(opening: string, request: RequestLine | undefined): string {
+export function unknownOutcome(opening: string, request: RequestLine | undefined): string {
   if (request === undefined || isRead(request)) return ''
   const check = AUDITED.test(request.path) ? 'Look for it in "skein audit"' : 'Check its result'
   return (

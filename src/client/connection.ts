@@ -49,17 +49,17 @@ type StreamOptions = RouteOptions & { readonly source?: Readable }
 /** A response whose lines have a declared type. `line` exists only for the compiler. */
 type LineStream<Line> = IncomingMessage & { readonly line?: Line }
 
-/** The path of a Unix socket, or a function that connects from inside the daemon. */
-type Socket = string | (() => Duplex)
+/** The path of a Unix socket, or a function that opens a connection in another way. */
+export type Socket = string | (() => Duplex)
 
 /** Chooses among several daemons that serve the same swarm. */
 export interface Failover {
   /** The address of the daemon in use. */
   readonly host: string
   /** Resolves to the socket of the daemon to use. @throws ConnectionError if there is none */
-  socketPath(signal?: AbortSignal): Promise<string>
+  socketPath(signal?: AbortSignal): Promise<Socket>
   /** Makes the next request check this daemon again, and choose another if necessary. */
-  reportFailure(socketPath: string): void
+  reportFailure(socketPath: Socket): void
 }
 
 export type Endpoint = Socket | Failover

@@ -5,6 +5,7 @@
  * `createMesh` starts listening immediately, but only members are accepted and there are none until
  * `setMembers` is called. Handlers registered between those two calls therefore miss nothing.
  */
+import type { Connection } from '@libp2p/interface'
 import { assert } from '../base/assert.ts'
 import { Listeners } from '../base/listeners.ts'
 import { MESH_PROTOCOL_VERSION } from './streams/control-message.ts'
@@ -15,6 +16,8 @@ import type { Logger } from '../base/log.ts'
 import { nodeKey } from '../identity/node-key.ts'
 import { DuplexStream, type StreamHeader } from './streams/duplex-stream.ts'
 import { startHost, UPGRADE_TIMEOUT_MS, type Host, type StreamHandler } from './transport/host.ts'
+import { API_PROTOCOL, API_STREAMS_MAX, LOGIN_PROTOCOL } from './join/client-protocols.ts'
+import type { ClientHandlers } from './join/client-protocols.ts'
 import { INQUIRY_PROTOCOL, InquiryServer, inquire } from './join/inquiry.ts'
 import type { InquiryHandler, Inquiry } from './join/inquiry.ts'
 import { JOIN_PROTOCOL } from './join/join-message.ts'
@@ -98,6 +101,10 @@ export interface MeshHost extends Mesh, AsyncDisposable {
   serveJoins(authority: JoinAuthority): void
   /** Serves inquiries from nodes that are not, or no longer, members. Requires `serveJoins`. */
   serveInquiries(handler: InquiryHandler): void
+  /** Serves API clients that are not members. Requires `serveJoins`. */
+  serveClients(handlers: ClientHandlers): void
+  /** Lifts the limits on a non-member's connection. The caller must then enforce its own. */
+  exemptFromLimits(connection: Connection): void
   /**
    * Sends an inquiry to a node that may not consider this node a member.
    * @throws UNAVAILABLE
@@ -144,6 +151,7 @@ class NodeMesh implements MeshHost {
   #raftReceiver: RaftReceiver | undefined
   #joins: JoinServer | undefined
   #inquiries: InquiryServer | undefined
+  #clients: ClientHandlers | undefined
   #status: 'running' | 'closed' = 'running'
 
   constructor(components: MeshComponents, options: MeshOptions) {
@@ -201,6 +209,14 @@ class NodeMesh implements MeshHost {
       else void this.#inquiries.onStream(stream, connection)
     }
     await host.handle(INQUIRY_PROTOCOL, onInquiry, 1)
+    const toClients =
+      (name: keyof ClientHandlers): StreamHandler =>
+      (stream, connection) => {
+        if (this.#clients === undefined) stream.abort(notMember())
+        else this.#clients[name](stream, connection)
+      }
+    await host.handle(LOGIN_PROTOCOL, toClients('onLogin'), 1)
+    await host.handle(API_PROTOCOL, toClients('onApi'), API_STREAMS_MAX)
     this.#links = this.#createLinkManager(host)
     this.#log.info({ ...this.self }, 'mesh is listening')
   }
@@ -343,6 +359,14 @@ class NodeMesh implements MeshHost {
     this.#inquiries = new InquiryServer(this.#components.clock, handler)
   }
 
+  serveClients(handlers: ClientHandlers): void {
+    this.#clients = handlers
+  }
+
+  exemptFromLimits(connection: Connection): void {
+    this.#host?.exemptFromLimits(connection)
+  }
+
   async inquire(member: Member, inquiry: Inquiry): Promise<unknown> {
     const host = this.#host
     if (host === undefined || this.#status === 'closed') throw unreachableError(member.nodeId)
@@ -371,6 +395,7 @@ class NodeMesh implements MeshHost {
     this.#handshakes.close()
     this.#joins = undefined
     this.#inquiries = undefined
+    this.#clients = undefined
     this.#links?.close()
     await this.#host?.stop()
     this.#log.info({}, 'mesh stopped')

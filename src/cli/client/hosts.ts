@@ -70,12 +70,18 @@ export function assertPurgeTarget(
 export function parseHost(text: string): string {
   if (text.startsWith('/')) return `unix://${text}`
   if (text.startsWith('unix:///')) return text
+  if (text.includes('SKEINKEY-')) {
+    throw new CommandError('a deploy key is not an address; put it in the variable SKEIN_KEY')
+  }
   const prefix = `unable to parse host "${text}"`
   if (text.startsWith('ssh://')) {
     // ssh would treat a host that starts with a dash as an option.
     const isSafe = /^ssh:\/\/(?:[^\s@/-][^\s@/]*@)?[^\s@/-][^\s/]*(?:\/\S*)?$/.test(text)
     if (isSafe && URL.canParse(text)) return text
     throw new CommandError(`${prefix}: must have the form ssh://[USER@]HOST[:PORT][/SOCKET]`)
+  }
+  if (text.startsWith('skein://')) {
+    throw new CommandError(`${prefix}: it can be used only with a deploy key in SKEIN_KEY`)
   }
   if (/^(?:tcp|https?|[\w.-]+:\d+$)/.test(text)) {
     throw new CommandError(

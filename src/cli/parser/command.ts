@@ -56,6 +56,8 @@ export interface CommandContext {
   readonly login?: SshLogin | undefined
   readonly console: Console
   readonly hostChoice?: HostChoice
+  /** The value of `SKEIN_KEY`, which is kept out of `environment` and away from child processes. */
+  readonly deployKey?: string | undefined
   /** If true, errors do not suggest other names (`destructive-commands.ts`). */
   readonly isDestructive?: boolean
   readonly environment: Readonly<Record<string, string | undefined>>

@@ -10,7 +10,7 @@ export const SECTIONS: Readonly<Record<string, string>> = {
   'Monitoring and troubleshooting commands':
     'status ui explain timeline stats events alert audit inspect port-forward trace doctor support-bundle',
   'Swarm commands': 'machine context node swarm task info system daemon',
-  'Security commands': 'policy trust identity',
+  'Security commands': 'key policy trust identity',
   'Image commands':
     'build image images pull push tag save load import rmi login logout registry builder',
   'Container commands': 'run cp attach start stop restart kill wait rm',

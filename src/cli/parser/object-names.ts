@@ -23,6 +23,8 @@ const NAMES = {
     (await api.containers({ all: 'true' })).flatMap(({ Names }) =>
       Names.map((name) => name.slice(1)),
     ),
+  'deploy-key': async ({ client }: SwarmApi) =>
+    ((await client.get('/skein/keys')) as readonly { Name: string }[]).map(({ Name }) => Name),
 } as const
 
 /** The kinds of object that users refer to by name. */

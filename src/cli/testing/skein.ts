@@ -44,10 +44,11 @@ export function runSkein({
 /** Runs a command in this process. Output is treated as a terminal if `TERM` is set. */
 export async function runInProcess(
   args: readonly string[],
-  environment: Readonly<Record<string, string>>,
+  { SKEIN_KEY: deployKey, ...environment }: Readonly<Record<string, string>>,
 ): Promise<Outcome> {
   const printed = { out: '', err: '' }
   const exitCode = await run(args, {
+    deployKey,
     console: {
       isTerminal: environment['TERM'] !== undefined,
       columns: 80,

@@ -12,8 +12,8 @@ export interface ChangedKeyJson extends KeyJson {
 }
 
 export interface NewKeyJson extends ChangedKeyJson {
-  /** It is not stored, so it cannot be shown again. */
-  readonly Secret: string
+  /** The value for `SKEIN_KEY`. Its secret is not stored, so it cannot be shown again. */
+  readonly Key: string
 }
 
 declare module '../../http/skein-routes.ts' {

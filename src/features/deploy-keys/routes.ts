@@ -5,6 +5,7 @@ import type { ApiComponents } from '../../api/components.ts'
 import { SwarmError, invalidArgument } from '../../base/errors.ts'
 import { identifierFrom, sha256Hex } from '../../base/identifiers.ts'
 import { byName, nameList } from '../../base/wording.ts'
+import { currentCluster } from '../../cluster/keys/cluster-keys.ts'
 import { decode } from '../../http/decode.ts'
 import { empty, json } from '../../http/reply.ts'
 import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
@@ -18,6 +19,8 @@ import type { DeployKey } from '../../store/tables/deploy-keys.ts'
 import { putAction } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { ChangedKeyJson, KeyJson, NewKeyJson } from './api-types.ts'
+import { formatKey } from './connection/key-string.ts'
+import { managerAddresses } from './connection/managers.ts'
 
 const SECRET_BYTES = 32
 const STACKS_MAX = 50
@@ -65,13 +68,15 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<N
   const { Name, Stacks, Allow } = decode(createBody, await jsonBody(request))
   const requested = { Name, Stacks: [...new Set(Stacks)], Allow: Allow.map(parseGrant) }
   const id = identifierFrom('deploy key', request.requestId)
-  const Secret = Buffer.from(components.random.bytes(SECRET_BYTES)).toString('base64url')
-  const draft = { id, spec: requested, hash: sha256Hex(Secret), imageOwners: {} }
+  const secret = Buffer.from(components.random.bytes(SECRET_BYTES)).toString('base64url')
+  const draft = { id, spec: requested, hash: sha256Hex(secret), imageOwners: {} }
   const inUse = missingGrants(new KeyScope(store, draft)).filter((grant) => !isHostAccess(grant))
   const spec = { ...requested, Allow: grantList([...requested.Allow, ...inUse]) }
   await propose([{ type: 'create', table: 'deployKeys', object: { ...draft, spec } }])
   const key = findKey(store, Name)
-  if (key.hash === draft.hash) return { ...changedKeyJson(store, key), Secret }
+  const { rootPublicKey } = currentCluster(store)
+  const Key = formatKey({ rootPublicKey, secret, addresses: managerAddresses(store) })
+  if (key.hash === draft.hash) return { ...changedKeyJson(store, key), Key }
   const advice = `its secret cannot be shown again, so first run: skein key rm ${Name}`
   throw new SwarmError('ALREADY_EXISTS', `key ${Name} was created by an earlier attempt; ${advice}`)
 }

@@ -15,7 +15,6 @@ import { callerIdentity, expectType } from './join-server.ts'
 import type { MuxedStream } from '../transport/muxed-stream.ts'
 import type { Member } from '../interfaces.ts'
 
-/** The only protocol besides joining that non-members can reach. */
 export const INQUIRY_PROTOCOL = '/skein/inquiry/1'
 
 /** Timeout for the whole exchange, which may wait for Raft. */

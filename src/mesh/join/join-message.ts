@@ -15,7 +15,7 @@ import { errorText, isSwarmError, SwarmError } from '../../base/errors.ts'
 import { ONE_TIME_TOKENS_MAX } from '../../identity/one-time-secrets.ts'
 import { asFields, bytesField, integerField, stringField } from '../streams/control-message.ts'
 
-/** Non-members can reach only this protocol and the one in `inquiry.ts`. */
+/** Non-members can reach only this protocol and those in `inquiry.ts` and `client-protocols.ts`. */
 export const JOIN_PROTOCOL = '/skein/join/1'
 /** The protocol version, which must match on both sides. */
 export const JOIN_VERSION = 1
@@ -31,9 +31,7 @@ export type JoinMessage =
   | { readonly type: 'proof'; readonly proof: Uint8Array; readonly details: unknown }
   | { readonly type: 'admitted'; readonly admission: unknown }
   | { readonly type: 'refused'; readonly code: string; readonly message: string }
-  /**
-   * The request and response of the inquiry protocol, which uses the same framing (`inquiry.ts`).
-   */
+  /** The request and response of the inquiry and login protocols, which use the same framing. */
   | { readonly type: 'inquiry'; readonly body: unknown }
   | { readonly type: 'finding'; readonly body: unknown }
 

@@ -1,5 +1,5 @@
 /**
- * Limits the connections of non-members. Such connections exist only for the join protocol, so
+ * Limits the connections of non-members. Such connections exist only to join or log in, so
  * their number, lifetime and stream count are capped: each stream can make this process buffer an
  * unread window of 256 KiB, and libp2p's own stream limit is the same for members and non-members.
  * Slots are shared fairly between source addresses, so that no source can lock the others out.

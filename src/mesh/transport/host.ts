@@ -116,6 +116,8 @@ export interface Host {
   upgradeOutbound(raw: MultiaddrConnection, signal: AbortSignal): Promise<Connection>
   /** The inbound side of `upgradeOutbound`. Stream handlers are called as for any connection. */
   upgradeInbound(raw: MultiaddrConnection, signal: AbortSignal): Promise<void>
+  /** Stops applying the limits for non-members to a connection, and frees its slot. */
+  exemptFromLimits(connection: Connection): void
   /** Aborts every connection to `peerId`. */
   hangUp(peerId: string, cause: string): void
   stop(): Promise<void>
@@ -140,7 +142,8 @@ export async function startHost(
     const node = await createNode(options, { privateKey, gater, keepalives })
     node.addEventListener('connection:open', ({ detail }) => nonMembers.onOpen(detail))
     node.addEventListener('connection:close', ({ detail }) => nonMembers.onClose(detail))
-    return wrapNode(node, { keepalives, readLimiter: new ReadBufferLimiter(components.clock) })
+    const readLimiter = new ReadBufferLimiter(components.clock)
+    return wrapNode(node, { keepalives, readLimiter, nonMembers })
   } catch (error) {
     keepalives.close()
     throw listenError(options.listenAddresses, error)
@@ -242,9 +245,10 @@ function gateHooks(gate: Gate, nonMembers: NonMembers): GateHooks {
 interface HostComponents {
   readonly keepalives: IdleKeepalives
   readonly readLimiter: ReadBufferLimiter
+  readonly nonMembers: NonMembers
 }
 
-function wrapNode(node: SkeinNode, { keepalives, readLimiter }: HostComponents): Host {
+function wrapNode(node: SkeinNode, { keepalives, readLimiter, nonMembers }: HostComponents): Host {
   const { upgrader } = node.services.internals
   return {
     addresses: () => node.getMultiaddrs().map((address) => withoutPeerId(address.toString())),
@@ -271,6 +275,7 @@ function wrapNode(node: SkeinNode, { keepalives, readLimiter }: HostComponents):
       }),
     upgradeOutbound: (raw, signal) => upgrader.upgradeOutbound(raw, { signal }),
     upgradeInbound: (raw, signal) => upgrader.upgradeInbound(raw, { signal }),
+    exemptFromLimits: (connection) => nonMembers.onClose(connection),
     hangUp: (peerId, cause) => {
       for (const connection of node.getConnections(peerIdFromString(peerId))) {
         connection.abort(new SwarmError('ABORTED', `connection: ${cause}`))

@@ -4,6 +4,7 @@ import { SHELLS, findCompletions, completionScript } from '../../parser/completi
 import { ApiClient } from '../../../client/connection.ts'
 import { DEFAULT_CONTEXT, readContexts } from '../../client/contexts.ts'
 import { resolveHost } from '../../client/hosts.ts'
+import { openKeyClient } from '../../connect.ts'
 
 export const completion: Command = {
   usage: `(${SHELLS.join('|')})`,
@@ -29,11 +30,12 @@ export const complete: Command = {
   readsHostChoice: true,
   minimum: 0,
   flags: [],
-  async run({ console, environment, hostChoice = {} }, { positionals }) {
+  async run(context, { positionals }) {
+    const { console, environment, hostChoice = {} } = context
     const { choice = hostChoice, words } = splitHostFlag(positionals)
     const contexts = [DEFAULT_CONTEXT, ...Object.keys(readContexts(environment).contexts)]
-    const host = resolveHost(choice, environment)
-    const client = new ApiClient(host, 'completion')
+    await using keyClient = await openKeyClient({ ...context, hostChoice: choice }, 'completion')
+    const client = keyClient ?? new ApiClient(resolveHost(choice, environment), 'completion')
     for (const word of await findCompletions({ words, client, contexts }))
       console.write(`${word}\n`)
     return 0

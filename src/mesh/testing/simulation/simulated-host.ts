@@ -110,6 +110,10 @@ class SimulatedHost implements Host {
     return this.#accept(wireOverTunnel(raw), signal)
   }
 
+  exemptFromLimits(connection: Connection): void {
+    this.#nonMembers.onClose(connection)
+  }
+
   hangUp(peerId: string, cause: string): void {
     for (const connection of this.#connections) {
       if (connection.remotePeer.toString() !== peerId) continue
