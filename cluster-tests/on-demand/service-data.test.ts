@@ -97,7 +97,8 @@ dataTest(
 
     await setAvailability(worker.options.name, 'active')
     await ok('service', 'scale', '-d', 's_db=0')
-    await ok(...(/to move back, scale to 0 and run: skein (.*)/.exec(status)?.[1] ?? '').split(' '))
+    t.regex(status, /to move back, scale to 0 and accept with --node n2;/)
+    await ok('service', 'accept-volumes', '--node', 'n2', 's_db')
     await ok('service', 'scale', '-d', 's_db=1')
     await untilStarts(3)
     await untilTask(/^n2 Running [^"]*$/)

@@ -60,21 +60,17 @@ siteTest('requests through an app decide, and one command switches the branch', 
   site.lan.merge(standby.index)
   t.deepEqual((await untilAdopted(site, 'store')).container, container)
 
-  const [, command = ''] = await site.untilOutput(
-    /skein (task take-over --from \S+ store.1)/,
-    'status',
-  )
+  const [, kept = ''] = await site.untilOutput(/take over on \S+ with --from (\S+);/, 'status')
   t.regex(await site.ok('status'), /no client is known to have used that data/)
   const refused = await skein(standby.daemon, 'task', 'take-over', '--from', 'other', 'store')
   t.regex(refused.stderr, /no kept volume "other" for the task; it has store-kept-/)
-  await skeinOk(standby.daemon, ...command.split(' '))
+  await skeinOk(standby.daemon, 'task', 'take-over', '--from', kept, 'store')
   t.is((await untilAdopted(site, 'store')).primary, standby)
   t.deepEqual(await read(), [primary.name, standby.name, standby.name])
 
-  const back = new RegExp(
-    `on ${primary.name}: skein volume rm .* run there: skein (task take-over --from \\S+ store.1)`,
-  )
-  await skeinOk(primary.daemon, ...at(await site.untilOutput(back, 'status'), 1).split(' '))
+  const back = new RegExp(`take over on ${primary.name} with --from (\\S+);.*: skein volume rm `)
+  const newer = at(await site.untilOutput(back, 'status'), 1)
+  await skeinOk(primary.daemon, 'task', 'take-over', '--from', newer, 'store')
   t.is((await untilAdopted(site, 'store')).primary, primary)
   t.deepEqual(await read(), [primary.name, primary.name])
 

@@ -361,7 +361,7 @@ test('ps, status and logs show the state of the swarm and explain its problems',
   })
   t.regex(
     (await type('status')).out,
-    /gosling down.*\n {2}→ start the node; .*node rm --force gosling/,
+    /gosling down.*\n {2}→ start the node; .*machine rm --gone gosling/,
   )
   t.regex(
     (await type('logs wbe')).err,

@@ -6,6 +6,10 @@ export const OFFLINE_ADVICE =
   'to get an image without a registry, run skein image load --input FILE on a manager, ' +
   'or apply a bundle: skein bundle apply FILE'
 
+/** The same advice for a problem, which names only one command. */
+export const LOAD_ADVICE =
+  'apply a bundle with the image, or run on a manager: skein image load --input FILE'
+
 export const NOT_ON_ANY_NODE = 'not found on any reachable node'
 
 /** The error for an image that no reachable node has. `reason` says why no registry supplies it. */

@@ -13,6 +13,7 @@ import { nodeStatusJson } from '../nodes/node-json.ts'
 import type { SwarmControl } from '../../cluster/interfaces.ts'
 import { reportedDesiredState } from '../services/task-json.ts'
 import type { NodeSummary, ServiceSummary, TaskSummary } from './change-json.ts'
+import { withHostnames } from '../../control/volumes/move-text.ts'
 import { STACK_LABEL } from '../../store/specs/spec.ts'
 import { isNodeUnknown, knownCounts, type Contact } from '../nodes/lost-contact.ts'
 import type { TaskFilter } from '../../store/specs/standby.ts'
@@ -105,7 +106,7 @@ export function taskSummary(task: Task, store: StoreView): TaskSummary {
     DesiredState: reportedDesiredState(task),
     Timestamp: timestamp,
     Message: message,
-    ...(err !== undefined && { Err: err }),
+    ...(err !== undefined && { Err: withHostnames(store, err) }),
     ...(health !== undefined && HEALTH_STATES.has(health) && { Health: health }),
     ...(typeof container?.id === 'string' && { ContainerID: container.id }),
     ...(typeof container?.exitCode === 'number' && { ExitCode: container.exitCode }),

@@ -2,7 +2,7 @@
 import { nameList, shellWord } from '../../base/wording.ts'
 import { meetsPlatforms } from '../../control/model/eligible-nodes.ts'
 import { registryHost } from '../../formats/image-registry.ts'
-import { OFFLINE_ADVICE } from '../../formats/missing-image.ts'
+import { LOAD_ADVICE } from '../../formats/missing-image.ts'
 import type { ImagePullPolicy } from '../../image/interfaces.ts'
 import { features } from '../../store/features.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
@@ -139,7 +139,7 @@ function missingProblem(users: readonly ImageUse[]): Problem {
     ...problemIdentity(users),
     State: 'missing',
     Reason: `the image of ${serviceNames(users)} is in no registry and no node is known to have it`,
-    Advice: `${OFFLINE_ADVICE}; to use another image: skein service update --image IMAGE SERVICE`,
+    Advice: `use another image, ${LOAD_ADVICE}`,
   }
 }
 

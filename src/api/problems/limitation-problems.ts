@@ -78,12 +78,19 @@ function problemsOf(store: StoreView, node: Node, workloads: readonly Workload[]
       Subject: node.description.hostname,
       State: isFailure ? 'error' : 'at risk',
       Reason: reasons.join('; '),
-      Advice: [...new Set(shown.map(({ advice }) => advice))].join('; '),
+      Advice: joinAdvice(shown),
       ServiceIDs: idsOf(shown.flatMap(({ users }) => users)),
       ...(unserved.length > 0 && { UnservedServiceIDs: idsOf(unserved) }),
       ...(unexpected.length === 0 && { Intended: true }),
     }
   })
+}
+
+/** Keeps only the first command. The next one appears once that limitation is gone. */
+function joinAdvice(limitations: readonly Limitation[]): string {
+  const all = [...new Set(limitations.map(({ advice }) => advice))]
+  const commands = all.filter((advice) => /\bskein /.test(advice))
+  return [...all.filter((advice) => !commands.includes(advice)), ...commands.slice(0, 1)].join('; ')
 }
 
 /** Failures that name no services, such as a fault in the data plane, may leave ports working. */

@@ -17,6 +17,7 @@ import { HIDDEN } from '../../http/callers.ts'
 import { testLoops } from '../../store/testing/loops.ts'
 import { redactError, redactReply } from '../access/reader-view.ts'
 import { json } from '../../http/reply.ts'
+import { taskJson } from '../services/task-json.ts'
 import { listProblems, statusReport } from './list-problems.ts'
 import type { Problem, ProblemCheck } from './problem.ts'
 import type { ProblemSources } from './store-facts.ts'
@@ -102,6 +103,34 @@ for (const PublishMode of ['ingress', 'host'] as const) {
     t.deepEqual(problems(), [])
   })
 }
+
+test('two machines are not reported as a risk, but three with one manager are', async (t) => {
+  t.deepEqual(statusReport((await start(2)).sources).Problems, [])
+  t.like(statusReport((await start(3)).sources).Problems, [{ Kind: 'quorum-at-risk' }])
+})
+
+test('reasons and task errors name nodes, even one that has been removed', async (t) => {
+  const { swarm, create, problems, report } = await start()
+  const nodeId = 'abcde'.repeat(5)
+  const { description, ...draft } = nodeDraft(nodeId)
+  const object = { ...draft, description: { ...description, hostname: 'pump' } }
+  const id = await create(serviceSpec('web'))
+  swarm.write([{ type: 'create', table: 'nodes', object }])
+  report(id, { err: `link to node ${nodeId}: timed out; see: skein logs agent.${nodeId}` })
+  const expected = `link to node pump: timed out; see: skein logs agent.${nodeId}`
+  const check = (): void => {
+    t.is(problems().find(({ Subject }) => Subject === 'web')?.Reason, expected)
+    t.is(taskJson(defined(swarm.running(id)[0], 'task'), swarm.store).Status.Err, expected)
+  }
+  check()
+  const current = { nodeId, hostname: 'pump', volumes: ['data'] }
+  const record = { id: 'record', serviceId: 'db', slot: 1, current, abandoned: [] }
+  swarm.write([
+    { type: 'create', table: 'slotVolumes', object: record },
+    { type: 'remove', table: 'nodes', id: nodeId },
+  ])
+  check()
+})
 
 test('a node that has missed an update is reported until it has caught up', async (t) => {
   const { swarm, create, problems, kinds } = await start(2)
@@ -334,7 +363,7 @@ test('a node that has left is advised to join again, because it is still running
   swarm.updateNode('n1', () => ({ status: { state: 'down', message: LEFT_MESSAGE } }))
   t.is(
     problems()[0]?.Advice,
-    'to use the machine again, join it as a new node; to remove this entry: skein node rm --force host-n1',
+    'to use the machine again, join it as a new node; to remove this entry: skein machine rm --gone host-n1',
   )
 })
 

@@ -1,4 +1,6 @@
 /** Derives the problems from this node's replica and its own state, without the data key. */
+import { shellWord } from '../../base/wording.ts'
+import { nodeReference, withHostnames } from '../../control/volumes/move-text.ts'
 import type { StoreView } from '../../store/view.ts'
 import { copyProgress } from './copy-progress.ts'
 import { imageProblems } from './image-problems.ts'
@@ -36,6 +38,21 @@ export async function listProblems(components: ProblemSources): Promise<readonly
 
 /** Omits the problems of features until the caller has run `loadProblemChecks`. */
 export function statusReport(components: ProblemSources, unconfirmed?: Unconfirmed): StatusReport {
+  return withNodeNames(components.context()?.store, buildReport(components, unconfirmed))
+}
+
+function withNodeNames(store: StoreView | undefined, report: StatusReport): StatusReport {
+  if (store === undefined) return report
+  const named = (problem: Problem): Problem => ({
+    ...problem,
+    Reason: withHostnames(store, problem.Reason),
+    Advice: withHostnames(store, problem.Advice, (id) => shellWord(nodeReference(store, id))),
+    ...(problem.Includes && { Includes: problem.Includes.map(named) }),
+  })
+  return { ...report, Problems: report.Problems.map(named) }
+}
+
+function buildReport(components: ProblemSources, unconfirmed?: Unconfirmed): StatusReport {
   const local = localFacts(components)
   const store = components.context()?.store
   const { state, failure, controlAvailable, nodeId } = components.swarm.status()
@@ -97,7 +114,7 @@ export function replicaStatusReport(components: ProblemSources): StatusReport {
   if (store === undefined || state !== 'active' || controlAvailable) return statusReport(components)
   const facts = swarmFacts(components, store)
   const report = workerReport(localFacts(components), facts, components.clock.wallMs())
-  return groupBySite(components, store, report)
+  return withNodeNames(store, groupBySite(components, store, report))
 }
 
 function groupBySite(

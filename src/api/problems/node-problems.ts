@@ -1,11 +1,11 @@
 /** Finds the problems of nodes, of their disks, and of the managers' quorum. */
-import { byName, nameList } from '../../base/wording.ts'
+import { byName, nameList, shellWord } from '../../base/wording.ts'
 import { LEFT_MESSAGE } from '../../store/tables/nodes.ts'
 import type { LocalFacts, NodeFacts } from './facts.ts'
 import { isWaitingToJoin, since, type Problem } from './problem.ts'
 
 const ADVICE_BY_STATE: Readonly<Record<string, string>> = {
-  inactive: 'skein swarm init, or skein swarm join --token TOKEN',
+  inactive: 'join a swarm, or create one: skein swarm init',
   locked: 'skein swarm unlock',
   pending: 'wait for the node to finish joining; for details: skein info',
 }
@@ -83,14 +83,17 @@ export function leaderUnreachable({ Swarm }: LocalFacts): Problem {
   const Reason =
     'this node has no contact with a leader; it keeps its tasks but receives no changes'
   const where = addresses === '' ? '' : ` (${addresses})`
-  const Advice = `check this node's network, and run skein status on a manager${where}`
+  const Advice = `check this node's network, and run on a manager${where}: skein status`
   return { Kind: 'no-leader', ...MANAGERS, State: 'unknown', Reason, Advice }
 }
 
-/** Returns the problems of managers that have a quorum. */
+/**
+ * Returns the problems of managers that have a quorum. No choice of roles lets two machines keep it
+ * through a failure, so there is nothing to report about them.
+ */
 export function quorumProblems(quorum: Quorum, nodeCount: number, nowMs: number): Problem[] {
   return [
-    ...(quorum.tolerance === 0 && nodeCount > 1 ? [quorumAtRisk(quorum, nodeCount, nowMs)] : []),
+    ...(quorum.tolerance === 0 && nodeCount > 2 ? [quorumAtRisk(quorum, nowMs)] : []),
     ...(quorum.leader === undefined ? [NO_LEADER] : []),
   ]
 }
@@ -106,7 +109,7 @@ export function quorumLost({ unreachable }: Quorum, leaderWork: readonly string[
     'services keep running, but the swarm cannot be changed from here' +
     (work === '' ? '' : `; ${work} have stopped, unless the other managers have a quorum`)
   const Advice =
-    "check this node's network, and run skein status on another manager; " +
+    "check this node's network, and the status on another manager; " +
     'if the managers are down, start them; ' +
     'only if they are gone for good: skein swarm init --force-new-cluster'
   return { Kind: 'quorum-lost', ...MANAGERS, State: 'down', Reason, Advice }
@@ -119,7 +122,6 @@ function unreachableText(managers: readonly NodeFacts[]): string {
 
 function quorumAtRisk(
   { managers: { length: count }, unreachable }: Quorum,
-  nodeCount: number,
   nowMs: number,
 ): Problem {
   const Reason =
@@ -127,12 +129,10 @@ function quorumAtRisk(
       ? 'the swarm has only one manager'
       : `${count - unreachable.length} of ${count} managers are reachable` +
         `${unreachableText(unreachable)}; one more failure loses the quorum`
-  const growth =
-    nodeCount < 3
-      ? 'running services continue without a quorum; ' +
-        'to keep making changes too, add a third machine and run three managers'
-      : 'run at least three managers: skein node promote NODE'
-  const Advice = count < 3 ? growth : 'bring the unreachable managers back'
+  const Advice =
+    count < 3
+      ? 'run at least three managers: skein node promote NODE'
+      : 'bring the unreachable managers back'
   const problem = { Kind: 'quorum-at-risk', ...MANAGERS, State: 'at risk', Reason, Advice } as const
   if (unreachable.length === 0) return { ...problem, Intended: true }
   // The risk began when the last of them went down.
@@ -173,8 +173,9 @@ export function cloneProblems({ ID, Description, duplicateAddresses }: NodeFacts
     `two machines run as this node, at ${duplicateAddresses.join(' and ')}, because one has a ` +
     "copy of the other's disk; its tasks may run on both, each with its own data"
   const Advice =
-    'on the machine where skein status reports a Raft error, or else on the copy: ' +
-    'skein swarm leave --force; it keeps its volumes, and can join again as a new node'
+    'a machine that leaves keeps its volumes, and can join again as a new node; ' +
+    'run on the one that reports a Raft error, or else on the copy: ' +
+    'skein swarm leave --force'
   return [{ Kind: 'node-cloned', ...subject, State: 'cloned', Reason, Advice }]
 }
 
@@ -182,15 +183,14 @@ function stateProblem(
   { ID, Description: { Hostname }, Status, Spec, drain }: NodeFacts,
   { hasQuorum, hasNamesake }: NodeContext,
 ): Omit<Problem, 'SubjectID' | 'Subject'> | undefined {
-  const name = hasNamesake === true ? ID : Hostname
+  const name = hasNamesake === true ? ID : shellWord(Hostname)
   const { State, Message = '', Refuses } = Status
   if (State !== 'ready') {
     const remedy = remedyFor(Message)
-    const demote = Spec.Role === 'manager' ? `skein node demote ${name}, then ` : ''
     const condition = Message === LEFT_MESSAGE ? 'to remove this entry' : 'if it is gone for good'
-    const removal = `${condition}: ${demote}skein node rm --force ${name}`
-    // Removing a node requires a quorum.
-    const Advice = hasQuorum ? `${remedy}; ${removal}` : remedy
+    // Unlike `node rm`, this also takes a manager, and warns about data that only the node has.
+    const removal = `${condition}: skein machine rm --gone ${name}`
+    const Advice = hasQuorum && State === 'down' ? `${remedy}; ${removal}` : remedy
     return { Kind: 'node-down', State, Reason: Message, Advice }
   }
   if (Refuses !== undefined) {
@@ -198,7 +198,7 @@ function stateProblem(
     return { Kind: 'node-refuses-tasks', State: 'pending', Reason: Refuses, Advice }
   }
   if (Spec.Availability === 'active') return undefined
-  const Advice = `skein node update --availability active ${name}`
+  const Advice = `to use it again: skein node update --availability active ${name}`
   const Reason =
     Spec.Availability === 'drain'
       ? drainText(drain)
@@ -225,7 +225,7 @@ function unlockProblems(
 ): Problem[] {
   if (unlockProblem === undefined || Spec.Role !== 'manager') return []
   const Reason = `this manager may stay locked after a restart: ${unlockProblem}`
-  const Advice = `keep the unlock key at hand, and run skein doctor on ${subject.Subject}`
+  const Advice = `keep the unlock key at hand, and run on ${subject.Subject}: skein doctor`
   return [{ Kind: 'tpm-unlock-failing', ...subject, State: 'at risk', Reason, Advice }]
 }
 
@@ -234,7 +234,7 @@ function identityProblems(
   Reason: string | undefined,
 ): Problem[] {
   if (Reason === undefined) return []
-  const Advice = `for the cause, run skein info on ${subject.Subject}`
+  const Advice = `for the cause, run on ${subject.Subject}: skein info`
   return [{ Kind: 'identity-invalid', ...subject, State: 'error', Reason, Advice }]
 }
 
@@ -250,6 +250,6 @@ function diskProblems(
     : 'the disk that holds the data directory is nearly full; no task can start when it is full'
   const Advice =
     `free space on ${subject.Subject}, and look for files that are not Skein's, which it never ` +
-    'deletes; to see and reduce its own share, run there: skein system df, skein image prune'
+    'deletes; to see its own share, run there: skein system df'
   return [{ Kind: 'disk-nearly-full', ...subject, State: 'at risk', Reason, Advice }]
 }

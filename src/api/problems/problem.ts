@@ -80,7 +80,7 @@ export interface Problem {
   // Apply `redactError` before this leaves the swarm.
   /** May quote a health check's output. */
   readonly Reason: string
-  /** A command to run or an action to take. */
+  /** The next step. It has at most one command, which comes last, so that it can be pasted. */
   readonly Advice: string
   /**
    * When the problem began (RFC 3339), if that is known. This is an estimate that can move
@@ -92,7 +92,7 @@ export interface Problem {
    * them: the ID of the task that it has waited for longest. A new ID shows that it has progressed.
    */
   readonly AwaitedTask?: string
-  /** Set if replicas are missing while their tasks are starting, and none has reported an error. */
+  /** Set if replicas or a standby are still starting, and none has reported an error. */
   readonly Starting?: true
   /** Set if the operator has chosen this state. It then fails no check and causes no alert. */
   readonly Intended?: true

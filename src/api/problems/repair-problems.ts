@@ -48,14 +48,13 @@ function candidateProblems(store: StoreView): Problem[] {
     : 'no candidate is available to replace a manager'
   const Reason = [shortage, ...obstacles.toSorted().slice(0, OBSTACLES_MAX)].join('; ')
   const Advice =
-    'label a trusted worker that is ready and has free disk space: ' +
-    `skein node update --label-add ${MANAGER_LABEL}=${CANDIDATE} NODE; ` +
-    'or turn replacement off: skein swarm update --managers 0'
+    'turn replacement off, or label a trusted worker that is ready and has free disk space: ' +
+    `skein node update --label-add ${MANAGER_LABEL}=${CANDIDATE} NODE`
   const subject = { SubjectID: 'managers', Subject: 'managers' }
   return [{ Kind: 'no-manager-candidate', ...subject, State: 'at risk', Reason, Advice }]
 }
 
-/** This is only a note, because `node-down` already fails the check. */
+/** This is only a note, because `node-down` fails the check and says how to remove the node. */
 function formerManagerProblems({ id, spec, status, description, wasManager }: Node): Problem[] {
   if (wasManager !== true || spec.Role === 'manager' || status.state !== 'down') return []
   return [
@@ -67,7 +66,7 @@ function formerManagerProblems({ id, spec, status, description, wasManager }: No
       Reason:
         'the swarm has demoted this manager, but its disk may still hold the root key, ' +
         'the join tokens and every secret from that time',
-      Advice: `if the machine is stolen or discarded: skein node revoke ${id}`,
+      Advice: 'if the machine is stolen or discarded, revoke the node, which replaces those keys',
       Intended: true,
     },
   ]

@@ -22,9 +22,7 @@ export function failedRun(
   return {
     Kind: 'job-failed',
     Reason: `the last run ${run.State === 'failed' ? 'failed:' : 'was'} ${run.Message ?? ''}`,
-    Advice:
-      `see skein service ps --no-trunc ${name} and skein logs ${name}; ` +
-      `to try again: skein service run ${name}`,
+    Advice: `fix the cause and run the job again; see: skein logs ${name}`,
     ...since(nowMs, [run.EndedAt]),
   }
 }

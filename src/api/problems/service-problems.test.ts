@@ -22,7 +22,7 @@ test('the advice for data that was set aside says how to free its space', async 
   })
   t.regex(
     problems.find(({ Kind }) => Kind === 'volume-moved')?.Advice ?? '',
-    /^recover what you need .*: skein volume rm --node host-n1 db-kept-[\d-]+; to accept: /,
+    /^recover what you need .*: skein volume rm --node host-n1 db-kept-[\d-]+$/,
   )
 })
 

@@ -1,6 +1,6 @@
 /** Finds a service's problems, and suggests fixes. */
 import { byName, nameList } from '../../base/wording.ts'
-import { OFFLINE_ADVICE, withoutOfflineAdvice } from '../../formats/missing-image.ts'
+import { LOAD_ADVICE, OFFLINE_ADVICE, withoutOfflineAdvice } from '../../formats/missing-image.ts'
 import { rebalancesAutomatically } from '../../store/specs/service-labels.ts'
 import type { ServiceFacts, TaskFacts } from './facts.ts'
 import { since, type Problem } from './problem.ts'
@@ -86,7 +86,7 @@ function findObstacles(service: ServiceFacts, state: Situation): Finding[] {
 }
 
 function withAdviceOnce(finding: Finding): Finding {
-  if (finding.Advice !== OFFLINE_ADVICE) return finding
+  if (finding.Advice !== LOAD_ADVICE) return finding
   return { ...finding, Reason: withoutOfflineAdvice(finding.Reason) }
 }
 
@@ -102,7 +102,7 @@ function pausedUpdate(service: ServiceFacts, { tasks, nowMs }: Situation): Findi
     Reason: pauseReason(service.UpdateStatus?.Message ?? '', tasks, taskId),
     Advice:
       service.hasFailedLate === true || service.UpdateStatus?.State === 'rollback_paused'
-        ? `${listTasks(service)}, fix the cause and update again`
+        ? `fix the cause and update again; see: ${listTasks(service)}`
         : `skein service rollback ${service.Spec.Name}`,
     ...since(nowMs, [service.UpdatedAt]),
   }
@@ -247,7 +247,7 @@ function changedAt({ Status }: TaskFacts): string {
 function pausedRebalance(service: ServiceFacts, { tasks }: Situation): Finding | undefined {
   const { SkeinRebalance: rebalance, Spec } = service
   if (rebalance?.State !== 'paused' || !rebalancesAutomatically(Spec.Labels)) return undefined
-  const Advice = `${listTasks(service)}, fix the cause, then: skein service rebalance ${Spec.Name}`
+  const Advice = `fix the cause, then run: skein service rebalance ${Spec.Name}`
   const taskId = rebalance.Moves.findLast(({ State }) => State === 'failed')?.TaskID
   const Reason = `rebalancing ${pauseReason(rebalance.Message, tasks, taskId)}`
   return { Kind: 'rebalance-paused', Reason, Advice }
@@ -260,8 +260,8 @@ function rolledBack(service: ServiceFacts, { nowMs }: Situation): Finding | unde
     Kind: 'rollout-failed',
     Reason: 'the last update failed and was rolled back',
     Advice:
-      `${listTasks(service)}, fix the cause and update again; ` +
-      `to keep the old version: skein service update ${service.Spec.Name}`,
+      'update the service with a fix, or without options to keep the old version; ' +
+      `for the cause: ${listTasks(service)}`,
     ...since(nowMs, [service.UpdateStatus?.StartedAt]),
   }
 }
@@ -272,20 +272,19 @@ function volumeMove({ Spec }: ServiceFacts, { tasks }: Situation): Finding | und
     tasks.find((task) => task.SkeinVolumeMove !== undefined) ?? {}
   if (move === undefined) return undefined
   const { Name: name, Mode: mode } = Spec
-  const command = 'skein service accept-volumes'
   // With several replicas, the user has to find out which of them have moved.
-  const alternative =
+  const wayBack =
     (mode?.Replicated?.Replicas ?? 1) === 1 &&
     Spec.Labels?.[PER_SITE_LABEL] === undefined &&
     move.NodeID !== ''
-      ? `to move back, scale to 0 and run: ${command} --node ${move.NodeID} ${name}`
-      : `to see all tasks: skein service ps ${name}`
-  const removals = volumeRemovals.join('; ')
-  const cleanup =
-    volumeRemovals.length === 0
-      ? ''
-      : `recover what you need from the kept data, then free its space: ${removals}; `
-  const Advice = `${cleanup}to accept: ${command} ${name}; ${alternative}`
+      ? `to move back, scale to 0 and accept with --node ${move.NodeID}; `
+      : ''
+  // Each removal brings up the next, and the last one whatever is left to accept.
+  const [removal] = volumeRemovals
+  const Advice =
+    removal === undefined
+      ? `${wayBack}to accept: skein service accept-volumes ${name}`
+      : `${wayBack}recover what you need from the kept data, then free its space: ${removal}`
   return { Kind: 'volume-moved', Reason: move.Message, Advice }
 }
 
@@ -301,18 +300,18 @@ function adviceFor(service: ServiceFacts, current: TaskFacts, tasks: readonly Ta
   if (taskState === 'pending') return `to see what would help: skein explain ${name}`
   if (hasExitedEarly(task)) {
     return (
-      `keep the program in the foreground (see: skein logs ${name}); if it is meant to finish: ` +
+      `keep the program in the foreground; if it is meant to finish: ` +
       `skein service update --restart-condition on-failure ${name}`
     )
   }
   if (taskState === 'running' && (service.Endpoint.Ports ?? []).length > 0) {
     return `check which port and address the program listens on: skein logs ${name}`
   }
-  const wasEvicted = taskState === 'rejected' || taskState === 'orphaned'
-  if (container !== undefined && !wasEvicted) return `skein logs ${name}`
+  const wasStopped = ['rejected', 'orphaned', 'shutdown'].includes(taskState)
+  if (container !== undefined && !wasStopped) return `skein logs ${name}`
   // Nodes report only the message of the error that prevented them from preparing a task.
   const lacksImage = /image .*not found|No such image/.test(error) || error.includes(OFFLINE_ADVICE)
-  if (lacksImage) return OFFLINE_ADVICE
+  if (lacksImage) return LOAD_ADVICE
   return listTasks(service)
 }
 

@@ -37,7 +37,7 @@ test('a small swarm and a drained node are intended, but a missing manager or le
   t.true(fails(manager('n1'), n2, n3))
 })
 
-test('a manager that is down must be demoted before it is removed', (t) => {
+test('a manager that is down is removed with the same command as a worker', (t) => {
   const nodes = [LEADER, manager('n2'), manager('n3', DOWN)]
   t.like(reportFromObjects(info('active'), { nodes, services: [], tasks: [] }, 0), {
     Nodes: '2/3 ready',
@@ -48,8 +48,7 @@ test('a manager that is down must be demoted before it is removed', (t) => {
       },
       {
         Subject: 'n3',
-        Advice:
-          'start the node; if it is gone for good: skein node demote n3, then skein node rm --force n3',
+        Advice: 'start the node; if it is gone for good: skein machine rm --gone n3',
       },
     ],
   })
@@ -64,7 +63,7 @@ test('without a quorum, status advises forcing a new cluster only as a last reso
   t.regex(problem?.Reason ?? '', /cannot reach a majority .*\(unreachable: n2, n3\)/)
   t.regex(
     problem?.Advice ?? '',
-    /^check this node's network, and run skein status on another manager;.* only if .*--force-new-cluster$/,
+    /^check this node's network, and the status on another manager;.* only if .*--force-new-cluster$/,
   )
 })
 
@@ -81,7 +80,7 @@ test('removing a node is not advised without a quorum', (t) => {
 test('a node that is waiting to join with a token file is not told to create a swarm', (t) => {
   const waiting = 'not joined with the token file /etc/skein/join-token: looking for a manager'
   t.regex(localReport(info('inactive', waiting)).Problems[0]?.Advice ?? '', /joins by itself/)
-  t.regex(localReport(info('inactive')).Problems[0]?.Advice ?? '', /^skein swarm init/)
+  t.regex(localReport(info('inactive')).Problems[0]?.Advice ?? '', /skein swarm init$/)
 })
 
 test('a node that is locked or has an error is still part of its swarm', (t) => {

@@ -141,7 +141,9 @@ export function taskReason(task: TaskFacts, tasks: readonly TaskFacts[], nowMs: 
 }
 
 function restartCause(ended: TaskFacts): string {
-  return hasExitedEarly(ended) ? taskError(ended) : `last error: ${taskError(ended)}`
+  // A task that was shut down gives a reason, such as a handover, which is not an error.
+  const isOrderly = hasExitedEarly(ended) || ended.Status.State === 'shutdown'
+  return isOrderly ? taskError(ended) : `last error: ${taskError(ended)}`
 }
 
 export function crashLoopReason(lastCrash: TaskFacts): string {

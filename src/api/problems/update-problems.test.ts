@@ -43,7 +43,7 @@ test('the advice for a paused rollback is not another rollback', async (t) => {
   }
   const problem = new ServiceHealthCache(swarm).services()[0]?.problems[0]
   t.regex(problem?.Reason ?? '', /^rollback paused/)
-  t.regex(problem?.Advice ?? '', /fix the cause and update again$/)
+  t.regex(problem?.Advice ?? '', /^fix the cause and update again;/)
 })
 
 test('waiting for promotion is intended, but an offline canary is a problem', async (t) => {

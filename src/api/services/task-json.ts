@@ -3,6 +3,7 @@ import type { SlotWait } from '../../control/slot/reason.ts'
 import type { Task, TaskState } from '../../store/tables/tasks.ts'
 import { INGRESS_NETWORK, customIngress } from '../../control/allocator/ingress.ts'
 import { driverOf } from '../../control/allocator/networks.ts'
+import { withHostnames } from '../../control/volumes/move-text.ts'
 import { startNotice } from '../../control/volumes/volume-notices.ts'
 import { hasIpv6, isIpv6Network } from '../../store/ipv6.ts'
 import type { Network } from '../../store/tables/networks.ts'
@@ -107,7 +108,7 @@ function statusJson(task: Task, store: StoreView, messages: readonly (string | u
     Timestamp: status.timestamp,
     State: status.state,
     Message: status.message,
-    Err: errors.length === 0 ? undefined : errors.join('; '),
+    Err: errors.length === 0 ? undefined : withHostnames(store, errors.join('; ')),
     ...(status.container === undefined
       ? {}
       : {

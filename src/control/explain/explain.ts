@@ -281,9 +281,9 @@ function volumeNotes(plan: Plan, service: Service, tasks: readonly Task[]): Note
     })
     // The pending task may wait for the same reason, and the slot must be named only once.
     const waiting = bySlot.get(slot)?.find(isPending) ?? task
-    const troubles = (notices.get(slot) ?? []).map(({ reason, advice }) => ({
+    const troubles = (notices.get(slot) ?? []).map(({ reason, advice, lastResort }) => ({
       reason,
-      advice,
+      advice: lastResort === undefined ? advice : `${advice}; ${lastResort}`,
       tasks: [waiting],
     }))
     const notes = [...(origin ? [{ reason: origin.message }] : []), ...troubles, ...ages]

@@ -63,13 +63,10 @@ export function dependencyWaits(
     const sites = alike.map(({ site }) => site)
     const place = namedList('site', sites, STATUS_NAMES_MAX)
     const { name } = at(alike, 0)
-    const remedy =
-      store.find('services', 'name', name).length > 0
-        ? `see: skein explain ${name}`
-        : `create ${name}`
+    const verb = store.find('services', 'name', name).length > 0 ? 'fix' : 'create'
     return {
       reason: `waiting at ${place}, because its dependency ${cause}`,
-      advice: `${remedy}; to stop waiting: ${command}`,
+      advice: `${verb} ${name}; to stop waiting: ${command}`,
     }
   })
 }

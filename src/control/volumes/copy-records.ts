@@ -11,7 +11,7 @@ import type {
 import { proposeContended } from '../../store/transactions/contended-proposal.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { Change, StoreView } from '../../store/view.ts'
-import type { SiteView } from '../model/site-slots.ts'
+import { storeOf, type SiteView } from '../model/site-slots.ts'
 import { storable } from './older-formats.ts'
 
 /** Maximum number of nodes with copies that a slot remembers. The oldest is forgotten first. */
@@ -84,7 +84,12 @@ export function locationOn(
   nodeId: string,
   volumes: readonly string[],
 ): VolumeLocation {
-  return { nodeId, hostname: view.get('nodes', nodeId)?.description.hostname ?? nodeId, volumes }
+  // Only the records of its data still have the name of a removed node.
+  const hostname =
+    view.get('nodes', nodeId)?.description.hostname ??
+    storeOf(view).find('slotVolumes', 'nodeId', nodeId)[0]?.current.hostname ??
+    nodeId
+  return { nodeId, hostname, volumes }
 }
 
 /** Returns the actions that write those of the records that differ from the stored ones. */

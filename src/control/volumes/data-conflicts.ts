@@ -24,6 +24,8 @@ import { hasOnlyAnchors, isGroupAnchor } from '../../store/specs/single-host.ts'
 export interface VolumeTrouble {
   readonly reason: string
   readonly advice: string
+  /** Further advice for `explain`, because `status` names only one command. */
+  readonly lastResort?: string
   /** The nodes whose absence may be the real cause. */
   readonly dependsOn?: readonly string[]
 }
@@ -133,12 +135,14 @@ function choiceTrouble(data: SlotDataView, cause: string, names: readonly string
       return allowsNode(store, data.service, each.nodeId, data.site)
     }) ?? {}
   const option = nodeId
-    ? `; to continue with the data on ${hostnameOf(store, nodeId)}: ${useCommand(data, nodeId)}`
-    : `, or restore it and run: ${acceptCommand(data, '--node NODE')}`
-  const empty = acceptCommand(data, '--start-empty')
+    ? `; to continue with the data on ${hostnameOf(store, nodeId)}: ` +
+      acceptCommand(data, choiceFlags(data, nodeId))
+    : `, or restore it and run: ${acceptCommand(data, withSlot(data, '--node NODE'))}`
+  const empty = acceptCommand(data, withSlot(data, '--start-empty'))
   return {
     reason: [cause, ...holders.map((holder) => holderText(store, holder))].join('; '),
-    advice: `bring back the disk or the node${option}; to start empty: ${empty}`,
+    advice: `bring back the disk or the node${option}`,
+    lastResort: `to start empty: ${empty}`,
   }
 }
 
@@ -176,8 +180,8 @@ export function divergedTrouble(data: SlotDataView): VolumeTrouble | undefined {
   const advice =
     findPair(store, record)?.standbyNodeId === other.nodeId
       ? `once ${here} and ${there} are connected, they choose one and keep the other`
-      : `to keep the data on ${here}: skein service accept-volumes ${service.spec.Name}; ` +
-        `to switch, scale to 0 and run: ${useCommand(data, other.nodeId)}`
+      : `to switch, scale to 0 and accept with ${choiceFlags(data, other.nodeId)}; ` +
+        `to keep the data on ${here}: skein service accept-volumes ${service.spec.Name}`
   return { reason, advice }
 }
 
@@ -190,24 +194,27 @@ export function splitTrouble(data: SlotDataView): VolumeTrouble | undefined {
   const { partner, names } = split
   const join = (own: SlotDataView, { service, current }: SlotDataView): string | false =>
     allowsNode(data.store, own.service, current.nodeId) &&
-    `to use the files of ${service.spec.Name}, stop ${own.service.spec.Name} and run: ` +
-      useCommand(own, current.nodeId)
-  const accept = `if that is intended: skein service accept-volumes ${data.service.spec.Name}`
+    `to use the files of ${service.spec.Name}, stop ${own.service.spec.Name} and accept its ` +
+      `volumes with ${choiceFlags(own, current.nodeId)}`
+  const accept = `to keep them apart: skein service accept-volumes ${data.service.spec.Name}`
   return {
     reason:
       `its ${formatVolumes(names)} is on node ${data.current.hostname}, but service ` +
       `${partner.service.spec.Name} has other files under that name on node ${partner.current.hostname}`,
-    advice: [accept, join(data, partner), join(partner, data)].filter(Boolean).join('; '),
+    advice: [join(data, partner), join(partner, data), accept].filter(Boolean).join('; '),
   }
 }
 
-function useCommand(data: SlotDataView, nodeId: string): string {
-  return acceptCommand(data, `--node ${nodeReference(data.store, nodeId)}`)
+function choiceFlags(data: SlotDataView, nodeId: string): string {
+  return withSlot(data, `--node ${shellWord(nodeReference(data.store, nodeId))}`)
 }
 
-function acceptCommand({ service: { spec }, slot, record }: SlotDataView, flags: string): string {
-  const slotFlag = hasOneSlot(spec) && record.site === undefined ? '' : ` --slot ${slot}`
-  return `skein service accept-volumes ${flags}${slotFlag} ${spec.Name}`
+function withSlot({ service: { spec }, slot, record }: SlotDataView, flags: string): string {
+  return hasOneSlot(spec) && record.site === undefined ? flags : `${flags} --slot ${slot}`
+}
+
+function acceptCommand({ service: { spec } }: SlotDataView, flags: string): string {
+  return `skein service accept-volumes ${flags} ${spec.Name}`
 }
 
 /** Reports a site's data on a node that has since been given another site, or none. */
@@ -225,8 +232,8 @@ export function offSiteTrouble({ store, site, record }: SlotDataView): VolumeTro
     return {
       reason: `node ${hostname} ${place}, but has ${data}`,
       advice:
-        `to use that data again: skein node update --label-add ${label} ${host}; or back it up ` +
-        `and remove it: skein volume rm --node ${host} ${names.join(' ')}`,
+        'back that data up and remove it, or to use it again: ' +
+        `skein node update --label-add ${label} ${host}`,
     }
   }
   return undefined

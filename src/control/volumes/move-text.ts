@@ -2,8 +2,9 @@
 import { formatGoDuration } from '../../formats/quantity.ts'
 import type { SlotData } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
+import type { SiteView } from '../model/site-slots.ts'
 import { formatVolumes } from '../model/task-volumes.ts'
-import { completeCopies } from './copy-records.ts'
+import { completeCopies, locationOn } from './copy-records.ts'
 import { UNKNOWN_TIME_MS, awaitedNodeId } from './lagging-reports.ts'
 import { releaseForMoves } from './older-formats.ts'
 
@@ -15,8 +16,18 @@ export function olderKeptText({ length }: readonly unknown[]): string {
   return length > KEPT_SHOWN_MAX ? ', and in others that `skein volume ls` lists' : ''
 }
 
-export function hostnameOf(store: Pick<StoreView, 'get'>, nodeId: string): string {
-  return store.get('nodes', nodeId)?.description.hostname ?? nodeId
+export function hostnameOf(view: SiteView, nodeId: string): string {
+  return locationOn(view, nodeId, []).hostname
+}
+
+/** Replaces the IDs of nodes in a message. The lower layers, such as the mesh, know no names. */
+export function withHostnames(
+  store: StoreView,
+  text: string,
+  nameOf = (nodeId: string): string => hostnameOf(store, nodeId),
+): string {
+  // An ID after a dot is part of the name of a global service's task.
+  return text.replaceAll(/(?<![\w./-])[\da-z]{25}(?![\w/-])/g, (id) => nameOf(id))
 }
 
 /** Returns what names the node in a command. A node that has joined again has a namesake. */

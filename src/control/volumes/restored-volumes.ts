@@ -84,9 +84,7 @@ export function holdReason(service: Pick<Service, 'spec' | 'awaitedVolumes'>): s
 
 /** Tells the user how to resume a service that is on hold. */
 export function holdAdvice(name: string): string {
-  const restore =
-    'restore the volumes that are not in `skein volume ls --all-nodes` (skein volume restore)'
-  return `${restore}, then run: skein service resume ${name}`
+  return `restore the volumes that no node has, then run: skein service resume ${name}`
 }
 
 /**

@@ -91,9 +91,10 @@ test('a pinned task waits after its disk was replaced, until the operator choose
   await f.wait(3_600_000)
   t.deepEqual([f.nodes, f.copies], [[], [copyId]])
   t.is(reason(f), 'waiting for its data: node host-n1 does not have volume db')
-  const { reason: text = '', advice = '' } = trouble(f, 'volume-missing') ?? {}
+  const { reason: text = '', advice = '', lastResort = '' } = trouble(f, 'volume-missing') ?? {}
   t.regex(text, new RegExp(`; node host-${copyId} has a copy from 2026`))
-  t.regex(advice, new RegExp(`accept-volumes --node host-${copyId} db; .* --start-empty db$`))
+  t.regex(advice, new RegExp(`accept-volumes --node host-${copyId} db$`))
+  t.regex(lastResort, /--start-empty db$/)
   await choose(f, copyId)
   t.deepEqual([f.nodes, f.notice, trouble(f, 'volume-missing')], [[copyId], undefined, undefined])
   t.true(f.disks.volumes.get(`${copyId}/db`)?.writes.has(f.firstId))

@@ -81,6 +81,8 @@ export function volumeNotices(
   })
 }
 
+const RESUMES = 'the move continues once the cause is fixed'
+
 function moveTrouble(data: SlotDataView): VolumeTrouble | undefined {
   const { move, current, node } = data
   if (move?.error === undefined || move.phase === 'checking') return undefined
@@ -89,14 +91,18 @@ function moveTrouble(data: SlotDataView): VolumeTrouble | undefined {
     node?.spec.Availability === 'drain'
       ? `skein node update --availability active ${current.hostname}`
       : `skein service rollback ${spec.Name}`
-  const fix = occupiedAdvice(data, move.toNodeId) ?? 'the move continues once the cause is fixed'
-  const giveUp =
-    `; to give up ${MOVE_SETTING} and the newest data: ` +
+  const fix = occupiedAdvice(data, move.toNodeId)
+  const lastResort =
+    `to give up ${MOVE_SETTING} and the newest data: ` +
     `skein service update --label-rm ${VOLUMES_LABEL} ${spec.Name}`
   // Without the label, the volumes may move for the sake of a partner, which has its own problem.
   const hasLabel = dataPolicy(spec).waitsBecause === MOVE_SETTING
-  const advice = hasLabel ? `${fix}; to cancel it: ${cancel}${giveUp}` : fix
-  return { reason: moveText(data.store, data.record), advice, dependsOn: transferNodeIds(data) }
+  const found = { reason: moveText(data.store, data.record), dependsOn: transferNodeIds(data) }
+  if (!hasLabel) return { ...found, advice: fix ?? RESUMES }
+  const undo = `to cancel the move: ${cancel}`
+  return fix === undefined
+    ? { ...found, advice: `${RESUMES}; ${undo}`, lastResort }
+    : { ...found, advice: fix, lastResort: `${undo}; ${lastResort}` }
 }
 
 function copyTrouble(data: SlotDataView): VolumeTrouble | undefined {
@@ -111,10 +117,13 @@ function copyTrouble(data: SlotDataView): VolumeTrouble | undefined {
     ? `the newest is ${copyText(store, record, newest.nodeId)}`
     : 'there is no copy'
   const subject = `${formatVolumes(current.volumes)} from ${current.hostname}`
-  const fix = occupiedAdvice(data, occupiedNodeIds.at(-1)) ?? 'the copy is retried automatically'
-  const stop = `skein service update --label-rm ${VOLUME_COPY_LABEL} ${spec.Name}`
+  const fix = occupiedAdvice(data, occupiedNodeIds.at(-1))
+  const stop = `to stop copying: skein service update --label-rm ${VOLUME_COPY_LABEL} ${spec.Name}`
   const reason = `cannot copy ${subject}: ${copyError}; ${fallback}`
-  return { reason, advice: `${fix}; to stop copying: ${stop}`, dependsOn: transferNodeIds(data) }
+  const found = { reason, dependsOn: transferNodeIds(data) }
+  return fix === undefined
+    ? { ...found, advice: `the copy is retried automatically; ${stop}` }
+    : { ...found, advice: fix, lastResort: stop }
 }
 
 /** A transfer needs its source, and then its destination or any node that could become it. */

@@ -219,7 +219,7 @@ export class Delivery {
     if (this.#failures !== REPORTED_FAILURES) return
     const failure = failureOf([this.#lastError], {
       effect: `alerts are not delivered to webhook ${this.#webhook.spec.Name}`,
-      advice: 'the alerts stay queued; see skein alert ls, and repair or remove the webhook',
+      advice: 'the alerts stay queued; repair or remove the webhook; see: skein alert ls',
     })
     this.#components.limitations.set(this.#topic, failure)
   }

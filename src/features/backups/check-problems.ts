@@ -22,8 +22,8 @@ function examine(store: StoreView, backup: Backup): TracedProblem | undefined {
       State: 'damaged',
       Reason: `a check on ${hostname} found that ${last.damage}; a restore may fail`,
       Advice:
-        'run `restic check --read-data` on the repository and repair it, or switch to a new one ' +
-        `with: skein secret rotate ${name} FILE`,
+        'check and repair the repository with restic, or switch to a new one: ' +
+        `skein secret rotate ${name} FILE`,
     }
   }
   // A failing backup is a problem already, and usually has the same cause.

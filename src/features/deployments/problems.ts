@@ -34,15 +34,14 @@ export function deploymentProblems(store: StoreView): Problem[] {
 function unfinished(deployment: Deployment): Finding {
   const { stack, meta, progress } = deployment
   const { Wait: wait, ServiceIDs: ids } = progress
-  const cancel = `to stop it: skein stack cancel ${stack}`
   const advice: Partial<Record<DeploymentWait['For'], string>> = {
     promotion: `to continue: skein service promote ${wait?.Service}`,
-    upload: 'if its client is gone, deploy the stack again',
+    upload: `if its client is gone, deploy the stack again, or stop it: skein stack cancel ${stack}`,
   }
-  const next = (wait && advice[wait.For]) ?? `to follow it: skein stack attach ${stack}`
+  const Advice = (wait && advice[wait.For]) ?? `to follow it: skein stack attach ${stack}`
   return {
     Reason: `${subjectOf(deployment)} is ${waitText(wait)}${remainder(deployment)}`,
-    Advice: `${next}; ${cancel}`,
+    Advice,
     // Each step restarts the delay of an alert.
     AwaitedTask: String(meta.version),
     // Once every change has been made, the services' own problems say what is missing.

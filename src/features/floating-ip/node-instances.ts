@@ -36,7 +36,7 @@ const SERVICES_POLL_MS = 100
 
 const EXITED: Failure = {
   message: 'keepalived exited right after it started',
-  advice: 'on the node, run: skein doctor; journalctl -t Keepalived -t Keepalived_vrrp',
+  advice: "read keepalived's messages in the node's journal, and run there: skein doctor",
 }
 
 interface Components extends ClockAndLog, LoopContext {

@@ -66,7 +66,7 @@ export function closedPortsFailure(
   return {
     message: `${subject}, and no node that shares it can serve all of its ports`,
     advice:
-      'check the replicas with skein service ps; if a port is in host mode, ' +
+      "check the service's replicas; if a port is in host mode, " +
       'use ingress mode or publish it on another address',
     isExpected,
   }

@@ -1,5 +1,5 @@
 /** Reports each service that violates the policy. The checks are loaded only if there is one. */
-import { nameList, shellWord } from '../../base/wording.ts'
+import { nameList } from '../../base/wording.ts'
 import type { Violation } from '../../policy/workload.ts'
 import { POLICY_ID } from '../../store/tables/policy.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -29,7 +29,7 @@ function describe({ id, spec }: Service, violations: readonly Violation[]): Prob
   const relevant = enforced.length > 0 ? enforced : violations
   const rules = [...new Set(relevant.map(({ rule }) => rule))]
   const detail = relevant.length === 1 ? `: ${relevant[0]?.reason}` : ''
-  const fix = `see skein policy check, then update ${shellWord(spec.Name)} or add an exception`
+  const fix = `update ${spec.Name} or add an exception; see: skein policy check`
   // A task on a node that cannot enforce a network rule is the one case that moving fixes.
   const isStuck = enforced.some(({ field }) => field !== 'NodeID')
   const effect = isStuck ? 'its tasks restart in place, but cannot move to another node; ' : ''

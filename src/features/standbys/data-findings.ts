@@ -77,9 +77,8 @@ function rollbackFindings(
         `${lacks} the writes that ${Node} accepted from ${from} onwards; ` +
         `they are on ${Node} in ${formatVolumes(kept)}${remark}`,
       Advice:
-        `recover what you need, then run on ${Node}: ${removal(kept)}; or, to take the current ` +
-        `data out of service and keep it instead, run there: ` +
-        `skein task take-over --from ${shellWord(kept[0])} ${shellWord(Name)}`,
+        `to switch to that data, take over on ${Node} with --from ${shellWord(kept[0])}; ` +
+        `otherwise, recover what you need, then run there: ${removal(kept)}`,
     },
   ]
 }
@@ -126,8 +125,8 @@ function isPrimaryLost({ PrimaryState }: StandbyJson, live: LivePair): boolean {
 
 function waitAdvice({ Name, Node, Primary }: StandbyJson): string {
   return (
-    `bring ${Primary} back, or run on ${Node}: skein task take-over ${shellWord(Name)} to ` +
-    `start now, or skein task hold ${shellWord(Name)} to keep waiting`
+    `bring ${Primary} back, or hold the task to keep it waiting; ` +
+    `to start it now, run on ${Node}: skein task take-over ${shellWord(Name)}`
   )
 }
 
@@ -155,8 +154,8 @@ function removalFindings({ store }: SlotContext, { primary, standby }: LivePair)
     .map(({ nodeId, side }) => `${hostnameOf(store, nodeId)} has removed ${side?.removal}`)
     .join('; ')
   const Advice =
-    'to find saved data: skein volume snapshots; to keep all such volumes, use larger disks and ' +
-    `set the label ${REMOVE_KEPT_LABEL}=off`
+    `to keep all such volumes, use larger disks and set the label ${REMOVE_KEPT_LABEL}=off; ` +
+    'to find saved data: skein volume snapshots'
   return Reason === '' ? [] : [{ Kind: STANDBY_DATA_REMOVED, Reason, Advice }]
 }
 

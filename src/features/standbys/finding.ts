@@ -11,4 +11,4 @@ export interface SlotContext {
   readonly isManager: boolean
 }
 
-export type Finding = Pick<TracedProblem, 'Kind' | 'Reason' | 'Advice' | 'dependsOn'>
+export type Finding = Pick<TracedProblem, 'Kind' | 'Reason' | 'Advice' | 'dependsOn' | 'Starting'>

@@ -93,7 +93,10 @@ export class PairWatch implements StandbyView {
       .toSorted((a, b) => byName(a.standby.Name, b.standby.Name))
     return {
       standbys: reports.map(({ standby }) => standby),
-      problems: reports.flatMap(({ problems }) => problems),
+      // A service shows only the first problem of each kind.
+      problems: reports
+        .flatMap(({ problems }) => problems)
+        .toSorted((a, b) => Number(a.Starting ?? false) - Number(b.Starting ?? false)),
     }
   }
 

@@ -18,6 +18,16 @@ import { bestSide, isPrimaryConfirmed, type LivePair } from './live-pair.ts'
 
 const FULL_DISK_ADVICE = 'free some space on that node; the copy is retried within 5 minutes'
 
+/** Nodes of all releases report these only as text. A copy that fails has another message. */
+const AWAITED_COPY =
+  /the standby(?: has not received a copy of volume \S+ yet|'s data is from before the last takeover)/
+
+/** The obstacles that every standby has after a deployment, a move or a restart. */
+const PREPARATION = new RegExp(
+  '^(?:its node has (?:not reported on it yet|just started)|its task [a-z ]+ yet|' +
+    `(?:it has no copy of the data|its copy is not current)(?: \\(${AWAITED_COPY.source}\\))?)$`,
+)
+
 export interface SlotReport {
   readonly standby: StandbyJson
   readonly problems: readonly TracedProblem[]
@@ -106,7 +116,8 @@ function namesOf(
 }
 
 function problemOf({ id, spec }: Service, finding: Finding): TracedProblem {
-  return { ...finding, SubjectID: id, Subject: spec.Name, State: 'at risk' }
+  const State = finding.Starting === true ? 'preparing' : 'at risk'
+  return { ...finding, SubjectID: id, Subject: spec.Name, State }
 }
 
 function primaryState(live: LivePair): StandbyJson['PrimaryState'] {
@@ -169,6 +180,12 @@ function readinessFindings(
   const errors = [live.primary, live.standby].flatMap(({ side }) =>
     side?.isCurrent ? (side.copyError ?? []) : [],
   )
+  const isRoutine = PREPARATION.test(Reason) && errors.every((error) => AWAITED_COPY.test(error))
+  if (isRoutine && !live.primary.isSilent) {
+    const text = `${subject} is getting its task and its data, and cannot take over until then`
+    const wait = `wait; if this lasts, read the daemon's log on ${Node}`
+    return [{ ...unready, Reason: text, Advice: wait, Starting: true }]
+  }
   const failing = errors
     .slice(0, 1)
     .filter((error) => !Reason.includes(error))

@@ -104,6 +104,28 @@ test('a waiting standby is described, but is neither listed nor counted', async 
   t.is(serviceCounts(store, at(store.list('services'), 0)).runningTasks, 1)
 })
 
+test('a new standby is preparing, unless a copy has failed or the primary is lost', async (t) => {
+  const { watch, status } = site()
+  const states = async (sides: Record<string, Side>): Promise<string> => {
+    await status(sides)
+    return watch
+      .report()
+      .problems.map(({ State }) => State)
+      .join()
+  }
+  const copyError = 'the standby has not received a copy of volume db yet'
+  for (const obstacle of [
+    'its task is not prepared yet',
+    `it has no copy of the data (${copyError})`,
+  ]) {
+    const b = { ...WAITING, obstacle, copyError }
+    t.is(await states({ a: PRIMARY, b }), 'preparing')
+    t.notRegex(await states({ a: { ...PRIMARY, copyError: 'I/O error' }, b }), /preparing/)
+    t.notRegex(await states({ b }), /preparing/)
+  }
+  t.is(await states({ a: PRIMARY, b: { ...WAITING, obstacle: 'image not found' } }), 'at risk')
+})
+
 test('the real interval is shown, and too many pauses are a warning but not a problem', async (t) => {
   const { status } = site()
   const line = 'web.1 is running on host-a; standby on host-b: ready, data 12s old, copied every'
@@ -257,7 +279,7 @@ test('a takeover names the period that it has left behind, and where the writes 
     b: { ...b, rollback: { ...rollback, keptAs } },
   })
   t.regex(at(reasons(), 0), /10:00:00 UTC onwards; they are on host-a in volume db-kept/)
-  t.regex(at(reasons(), 0), /run there: skein task take-over --from db-kept-20260101-100100 web.1/)
+  t.regex(at(reasons(), 0), /take over on host-a with --from db-kept-20260101-100100;/)
   const removed = { a: { ...WAITING, turn: 1 }, b: { ...b, rollback: { ...rollback, keptAs } } }
   t.deepEqual((await status(removed)).slice(1), [])
 })
@@ -281,7 +303,7 @@ test('a standby that waits after its start says so once the primary is lost', as
   t.deepEqual((await status({ b })).slice(1), ['standby-unready'])
   const { Reason, Advice } = at(watch.report().problems, 0)
   t.regex(Reason, /host-b has not heard from host-a since it started, so it waits 5m/)
-  t.regex(Advice, /run on host-b: skein task take-over web.1 to start now/)
+  t.regex(Advice, /run on host-b: skein task take-over web.1$/)
 })
 
 test('a copy that fails on a full disk says when it is retried', async (t) => {

@@ -26,7 +26,7 @@ export function networkFailures(faults: NetworkFaults): Record<string, Limitatio
     'published ports': failureOf(messagesOf(ports), {
       effect: 'a published port is not served',
       advice:
-        'free the port or publish a different one; for other causes, run skein doctor on the node',
+        'free the port or publish a different one; for other causes, run on the node: skein doctor',
       affects: ['published-ports'],
       ...(services.length <= SERVICES_MAX && { services }),
     }),
@@ -40,7 +40,7 @@ export function networkFailures(faults: NetworkFaults): Record<string, Limitatio
     }),
     'overlay paths': failureOf(faults.paths, {
       effect: 'tasks cannot reach the tasks on another node',
-      advice: 'run skein node ls --links and skein doctor on the node',
+      advice: 'check the links between the nodes: skein node ls --links',
       affects: ['overlay-networks'],
     }),
     dns: failureOf(faults.dns, { effect: 'service names do not resolve', affects: ['tasks'] }),

@@ -57,7 +57,7 @@ export function failureOf(
   if (causes.length === 0) return undefined
   const cause = [...new Set(causes)].toSorted().join('; ')
   const message = effect === undefined ? cause : `${effect}: ${cause}`
-  const advice = 'the node keeps retrying; run skein info and skein doctor on it'
+  const advice = 'the node keeps retrying; for the cause, run on it: skein doctor'
   return { isFailure: true, affects: [], message, advice, ...details }
 }
 

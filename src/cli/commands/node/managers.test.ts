@@ -42,7 +42,7 @@ test('two machines that are both managers pass the status check', async (t) => {
   await run('node promote node-b')
   const { out, exitCode } = await run('status --check')
   t.is(exitCode, 0, out)
-  t.regex(out, /running services continue.*add a third machine/)
+  t.notRegex(out, /at risk|→/)
 })
 
 test('the number of managers is validated, shown, and kept by clients that omit it', async (t) => {

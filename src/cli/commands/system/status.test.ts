@@ -34,6 +34,15 @@ test('the status of 100 sites fits on a screen, and offline ones hide no other p
   t.is((await skein(fixture, 'node', 'ls', ...filter)).out, 'host-5-1\nhost-5-2\nhost-5-3\n')
 })
 
+test('a long reason is shown to its end', async (t) => {
+  const fixture = await manager()
+  t.teardown(() => fixture.close())
+  const message = `${'because '.repeat(60)}of this`
+  const object = nodeDraft('n', { status: { state: 'down', message } })
+  await fixture.swarm.proposer.propose([{ type: 'create', table: 'nodes', object }])
+  t.true((await skein(fixture, 'status')).out.includes(`host-n down: ${message}\n`))
+})
+
 test('outages are shown first, and notices hide neither them nor a stuck move', (t) => {
   const blank = { SubjectID: '', Subject: '', State: '', Reason: '', Advice: '' }
   const Problems = [

@@ -10,19 +10,14 @@ import { printableData } from '../../../base/printable.ts'
 import { nameList } from '../../../base/wording.ts'
 import { colouriseState } from '../../output/colours.ts'
 import { OBJECT_FORMAT_FLAG, type Command } from '../../parser/command.ts'
-import { truncate } from '../../output/human.ts'
 import { SwarmApi, ignoreNotManager } from '../../../client/swarm-api.ts'
 import { printObject } from '../inspect.ts'
 import { standbyText } from '../../output/standby-text.ts'
 
-/**
- * Limits on the number of problems shown and the length of each reason, so that the report fits on
- * one screen.
- */
+/** Limits that keep the report on one screen. */
 const PROBLEMS_MAX = 8
 const SITES_MAX = 6
 const STANDBYS_MAX = 6
-const REASON_LENGTH_MAX = 240
 
 export const status: Command = {
   usage: '[OPTIONS]',
@@ -84,7 +79,7 @@ function reportText(report: StatusReport, colourise: (text: string) => string): 
     .filter((name) => report[name] !== '')
     .map((name) => `${`${name}:`.padEnd(10)}${colourise(report[name])}\n`)
   const problemLines = shownProblems(report).map(({ Subject, State, Reason, Advice }) => {
-    const reason = Reason === '' ? '' : `: ${truncate(Reason, REASON_LENGTH_MAX)}`
+    const reason = Reason === '' ? '' : `: ${Reason}`
     return `\n${Subject} ${colourise(State)}${reason}\n${Advice === '' ? '' : `  → ${Advice}\n`}`
   })
   const hiddenCount = report.Problems.length - problemLines.length

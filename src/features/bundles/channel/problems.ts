@@ -41,7 +41,7 @@ function overdueUpdate(
   const Advice =
     canary === undefined
       ? `to see its progress: skein bundle status ${spec.Name}`
-      : `run skein service promote ${canary}, or skein service rollback ${canary}`
+      : `roll ${canary} back, or continue: skein service promote ${canary}`
   const Reason = `the update to version ${update.version} ${delay}, so the channel is not checked`
   return { Kind: 'channel-behind', State: 'updating', Reason, Advice, Since }
 }

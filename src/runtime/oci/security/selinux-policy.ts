@@ -20,7 +20,7 @@ export const NO_CONTAINER_POLICY: Limitation = {
 export const NO_MODULE: Limitation = {
   affects: ['tasks'],
   message: 'this SELinux policy needs the module skein to run containers, and it is not installed',
-  advice: 'run "dpkg-reconfigure skein", or "skein daemon --install" if Skein is not a package',
+  advice: 'run "dpkg-reconfigure skein", or if Skein is not a package: skein daemon --install',
 }
 
 /** Returns what the host's policy lacks. Hosts without SELinux lack nothing. */

@@ -96,7 +96,21 @@ export function serviceLabel(
   if (kinds.length > 0) return problemLabel(service, kinds)
   if (problems.some(({ Intended }) => Intended !== true)) return { tone: 'busy', text: 'starting' }
   if (running === 0) return labelWithoutRunningTasks(service, tasks)
-  return isJob(service) ? { tone: 'busy', text: 'running' } : { tone: 'good', text: 'healthy' }
+  if (isJob(service)) return { tone: 'busy', text: 'running' }
+  // The counts arrive before the problem that explains them.
+  const isShort = running < expectedTasks(service, tasks)
+  return isShort ? { tone: 'busy', text: 'starting' } : { tone: 'good', text: 'healthy' }
+}
+
+/** The number of tasks that should be running. Jobs and replicas that have finished lack none. */
+export function expectedTasks(service: ServiceSummary, tasks: SwarmState['tasks']): number {
+  const { ID, RunningTasks: running, DesiredTasks: desired } = service
+  if (isJob(service) || running >= desired) return running
+  const own = tasks.values().filter(({ ServiceID }) => ServiceID === ID)
+  const finished = [...Map.groupBy(own, ({ Slot, NodeID }) => Slot || NodeID).values()].filter(
+    (slot) => slot.every(hasEnded) && slot.some(({ State }) => State === 'complete'),
+  )
+  return Math.max(running, desired - finished.length)
 }
 
 function problemLabel(service: ServiceSummary, kinds: readonly Problem['Kind'][]): StateLabel {

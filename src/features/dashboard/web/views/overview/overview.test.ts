@@ -5,6 +5,7 @@ import { adviceParts } from '../../swarm/problem-text.ts'
 import { serviceLabel } from '../../swarm/states.ts'
 import { EMPTY_STATE, applyFrame } from '../../swarm/swarm-state.ts'
 import { agoText } from '../../time-text.ts'
+import { stacksOf } from '../stacks/stacks.ts'
 import { recentActivity } from './activity.ts'
 import { boardColumns } from './board-model.ts'
 import { healthSentence } from './health-sentence.ts'
@@ -66,6 +67,19 @@ test('a heartbeat changes nothing, a delta only its objects, and a reset everyth
   t.deepEqual([...changed.tasks.keys()], ['b'])
   t.is(changed.nodes, swarm.nodes)
   t.is(applyFrame(swarm, { ...HEARTBEAT, Reset: true }).nodes.size, 0)
+})
+
+test('a stack is never both healthy and short of tasks', (t) => {
+  const stackWith = (other: object, tasks: object[] = []): string => {
+    const Put = [service('web'), service('other', other)].map((each) => ({ ...each, Stack: 's' }))
+    const [stack] = stacksOf(swarmWith({ Services: { Put }, tasks }))
+    return `${stack?.label.text} ${stack?.taskCounts}`
+  }
+  const finished = task('a', { ServiceID: 'other', State: 'complete' })
+  t.is(stackWith({ Mode: 'replicated-job', RunningTasks: 0, CompletedTasks: 1 }), 'healthy 1/1')
+  t.is(stackWith({ RunningTasks: 0 }, [finished]), 'healthy 1/1')
+  t.is(stackWith({ DesiredTasks: 2 }, [finished]), 'healthy 2/2')
+  t.is(stackWith({ DesiredTasks: 2 }), 'starting 2/3')
 })
 
 test('the health sentence follows the list of problems', (t) => {

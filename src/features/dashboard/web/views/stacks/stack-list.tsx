@@ -9,7 +9,7 @@ import { Empty } from '../../components/notices.tsx'
 import { Table, type Column } from '../../components/table.tsx'
 import { useSwarm } from '../../dashboard-context.ts'
 import { Link, pathOf } from '../../router.tsx'
-import { DEPLOY_PATH, lastUpdateMs, portsText, stacksOf, taskCounts, type Stack } from './stacks.ts'
+import { DEPLOY_PATH, lastUpdateMs, portsText, stacksOf, type Stack } from './stacks.ts'
 
 const COLUMNS: readonly Column<Stack>[] = [
   {
@@ -19,7 +19,7 @@ const COLUMNS: readonly Column<Stack>[] = [
   },
   { title: 'State', value: ({ label }) => label.text, render: ({ label }) => <Badge {...label} /> },
   { title: 'Services', value: ({ services }) => services.length },
-  { title: 'Tasks', value: ({ services }) => taskCounts(services) },
+  { title: 'Tasks', value: ({ taskCounts }) => taskCounts },
   { title: 'Ports', value: ({ services }) => portsText(services) },
   {
     title: 'Updated',

@@ -13,7 +13,7 @@ import { Link } from '../../router.tsx'
 import { problemsOf } from '../../swarm/states.ts'
 import { serviceColumns } from '../service/service-list.tsx'
 import { RemoveStack } from './remove-stack.tsx'
-import { DEPLOY_PATH, stacksOf, taskCounts, type Stack } from './stacks.ts'
+import { DEPLOY_PATH, stacksOf, type Stack } from './stacks.ts'
 
 export const STACKS_PARENT = { text: 'Stacks', href: '/stacks' }
 
@@ -30,8 +30,7 @@ export function StackPage({ name }: { readonly name: string }): JSX.Element {
       parent={STACKS_PARENT}
       badges={stack && <Badge {...stack.label} />}
       subtitle={
-        stack &&
-        `${pluralise(stack.services.length, 'service')}, ${taskCounts(stack.services)} tasks running`
+        stack && `${pluralise(stack.services.length, 'service')}, ${stack.taskCounts} tasks running`
       }
       actions={[deploy, stack && <RemoveStack name={name} />]}
     >

@@ -1,7 +1,7 @@
 /** Groups the services of the change stream into stacks. */
 import type { ServiceSummary } from '../../../../../api/changes/change-json.ts'
 import { byName } from '../../../../../base/wording.ts'
-import { UNKNOWN, serviceLabel, type StateLabel } from '../../swarm/states.ts'
+import { UNKNOWN, expectedTasks, serviceLabel, type StateLabel } from '../../swarm/states.ts'
 import type { SwarmState } from '../../swarm/swarm-state.ts'
 
 /** A stack's name cannot start with an underscore, so this path never hides one. */
@@ -11,6 +11,8 @@ export interface Stack {
   readonly name: string
   readonly services: readonly ServiceSummary[]
   readonly label: StateLabel
+  /** The running and the expected number of tasks: `2/3`. */
+  readonly taskCounts: string
 }
 
 export function stacksOf(swarm: SwarmState): Stack[] {
@@ -20,7 +22,7 @@ export function stacksOf(swarm: SwarmState): Stack[] {
   return [...Map.groupBy(members, (service) => service.Stack)]
     .map(([name, services]) => {
       const label = stackLabel(services.map((service) => serviceLabel(service, swarm)))
-      return { name, services, label }
+      return { name, services, label, taskCounts: taskCounts(services, swarm) }
     })
     .toSorted((a, b) => byName(a.name, b.name))
 }
@@ -37,11 +39,9 @@ export function stackLabel(labels: readonly StateLabel[]): StateLabel {
   return active.find(({ tone }) => tone === 'busy') ?? { tone: 'good', text: 'healthy' }
 }
 
-/** Returns the running and the desired number of tasks: `2/3`. */
-export function taskCounts(services: readonly ServiceSummary[]): string {
-  const total = (count: 'RunningTasks' | 'DesiredTasks'): number =>
-    services.reduce((sum, service) => sum + service[count], 0)
-  return `${total('RunningTasks')}/${total('DesiredTasks')}`
+function taskCounts(services: readonly ServiceSummary[], { tasks }: SwarmState): string {
+  const running = services.reduce((sum, { RunningTasks }) => sum + RunningTasks, 0)
+  return `${running}/${services.reduce((sum, service) => sum + expectedTasks(service, tasks), 0)}`
 }
 
 export function portsText(services: readonly ServiceSummary[]): string {
