@@ -75,6 +75,7 @@ testRequiring('root', 'mounts', 'restic').serial(
     t.regex(stderr, /to resume the backups of its state, run: .*--backup-key key/)
     await skeinOk(fresh, 'volume', 'restore', '--snapshot', 'latest', 'data')
     t.is(readFileSync(fileIn(fresh, 'data'), 'utf8'), 'first')
+    t.regex(await skeinOk(fresh, 'timeline'), /volume-restored +data +.* from snapshot \w{8}/)
     t.false([PASSWORD, KEY, repository.path].some((value) => swarm.logs().includes(value)))
   },
 )

@@ -1,5 +1,7 @@
 /** The timeline of a manager and a worker. `on-demand/timeline.test.ts` has the long cases. */
-import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
+import { execFileSync } from 'node:child_process'
+import { join } from 'node:path'
+import { SKEIN, api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { StatusReport } from '../../src/api/problems/status-report.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
@@ -43,4 +45,25 @@ test('deployments and crashes outlast a restart, and a killed worker causes an a
   t.regex((await timelineOf(worker)).Warnings.join(), /is a worker/)
   await t.throwsAsync(timelineOf(manager, 'node=typo'), { message: /node typo not found/ })
   await t.throwsAsync(timelineOf(manager, 'kind=typo'), { message: /unknown kind.*power-cut/ })
+
+  t.log('removals and restores')
+  const [archive, backup] = [
+    join(manager.options.directory, 'data.tar'),
+    join(manager.options.directory, 'backup'),
+  ]
+  await run(
+    `service create -d --name s_a --label com.docker.stack.namespace=s --replicas 0 ${IMAGE}`,
+  )
+  const input = await run(`swarm backup --quiet ${backup}`)
+  await run('stack rm s')
+  execFileSync(SKEIN, ['--host', manager.host, 'swarm', 'restore', backup], { input })
+  await run('volume create data')
+  await run(`volume backup --output ${archive} data`)
+  await run('volume rm data')
+  await run(`volume restore --input ${archive} data`)
+  await run(`node rm --force ${worker.options.name}`)
+  await run('swarm init --force-new-cluster')
+  const changes =
+    'stack-removed,swarm-restored,volume-removed,volume-restored,node-removed,cluster-forced'
+  t.is(await run(`timeline --kind ${changes} --format {{.Kind}}`), changes.replaceAll(',', '\n'))
 })

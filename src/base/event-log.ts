@@ -13,7 +13,7 @@ export const HISTORY_SIZE = 256
 
 export type EventAttributes = Readonly<Record<string, string>>
 
-type LocalEventType = 'container' | 'image' | 'volume' | 'network' | 'builder'
+type LocalEventType = 'container' | 'image' | 'volume' | 'network' | 'builder' | 'swarm'
 type SwarmEventType = 'service' | 'node' | 'secret' | 'config' | 'network'
 
 /** An event, with Docker's names for its type, action and attributes. */

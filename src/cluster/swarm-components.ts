@@ -1,10 +1,12 @@
 /** The dependencies and options of `Swarm`. */
+import type { EventSink } from '../base/event-log.ts'
 import type { NodeAddresses } from './discovery/advertise.ts'
 import type { StartComponents } from './join/start.ts'
 import type { SwarmMember } from './member.ts'
 import type { AttachedServices } from './swarm-state.ts'
 
 export interface SwarmComponents<A extends AttachedServices> extends StartComponents {
+  readonly events?: EventSink
   readonly attach: (member: SwarmMember, addresses: NodeAddresses) => Promise<A>
   /** Removes all of this node's tasks when it abandons a membership that could not be resumed. */
   readonly abandonTasks: (nodeId: string) => Promise<void>

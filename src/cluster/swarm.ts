@@ -264,9 +264,10 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     const failure = new SwarmError('UNAVAILABLE', 'swarm: this manager is forcing a new cluster')
     this.#state = { type: 'error', nodeId, failure, stalled: this.#active }
     await member.close({ transfer: false })
-    const { clock, random, log } = this.#components
+    const { clock, random, log, events } = this.#components
     const stores = raftStores(this.#directory, log)
     await forcing.forceNewCluster({ stores, clock, random }, nodeId, requester)
+    events?.emit({ type: 'swarm', action: 'force-new-cluster', id: '', attributes: {} })
     await this.#resume(log)
     await this.#manager().raft.readIndex({ timeoutMs: INIT_TIMEOUT_MS })
     return nodeId

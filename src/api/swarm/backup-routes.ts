@@ -156,6 +156,9 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
   await restoreChannels(components, request, { channels, firstPart, result })
   if (result.Restored.includes('policy')) result.Notes.push(...(await violationNotes(components)))
   result.Notes.push(...scheduleNotes(store, definitions.labels))
+  const attributes = { objects: String(result.Restored.length) }
+  if (result.Restored.length > 0)
+    components.events.emit({ type: 'swarm', action: 'restore', id: '', attributes })
   return json(result)
 }
 

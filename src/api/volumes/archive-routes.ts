@@ -13,7 +13,8 @@ import { skeinRoute, type Route } from '../../http/router.ts'
  */
 export function volumeFileRoutes({
   volumeFiles,
-}: Pick<ApiComponents, 'volumeFiles'>): readonly Route[] {
+  events,
+}: Pick<ApiComponents, 'volumeFiles' | 'events'>): readonly Route[] {
   return [
     skeinRoute('GET /skein/volumes/{name}/files', 'change', async (request) => {
       const options = { pause: flag(request, 'pause'), signal: request.signal }
@@ -22,7 +23,10 @@ export function volumeFileRoutes({
     }),
     skeinRoute('POST /skein/volumes/{name}/files', 'change', async (request) => {
       const options = { mustBeNew: flag(request, 'create') }
-      const Warnings = await volumeFiles.replace(parameter(request, 'name'), request.body, options)
+      const id = parameter(request, 'name')
+      const Warnings = await volumeFiles.replace(id, request.body, options)
+      // With `create`, a deployment gives a new volume its first files.
+      if (!options.mustBeNew) events.emit({ type: 'volume', action: 'restore', id, attributes: {} })
       return Warnings.length === 0 ? empty(204) : json({ Warnings })
     }),
     skeinRoute('POST /skein/volumes/{name}/edits', 'change', async (request) => {

@@ -29,5 +29,9 @@ export function colouriseState(text: string): string {
     running === undefined
       ? STATE_PATTERNS.find(([, pattern]) => pattern.test(text))?.[0]
       : replicasTone
-  return tone === undefined ? text : `\u001B[${COLOUR_CODES[tone]}m${text}\u001B[0m`
+  return tone === undefined ? text : colourise(text, tone)
+}
+
+export function colourise(text: string, tone: keyof typeof COLOUR_CODES): string {
+  return `\u001B[${COLOUR_CODES[tone]}m${text}\u001B[0m`
 }

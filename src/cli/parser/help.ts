@@ -118,7 +118,7 @@ function flagLines(flags: readonly Flag[]): string[] {
   })
 }
 
-function wrapText(text: string, width: number): string[] {
+export function wrapText(text: string, width: number): string[] {
   const lines: string[] = []
   let line = ''
   for (const word of text.split(' ')) {

@@ -56,8 +56,14 @@ export function snapshotRoutes(components: ApiComponents & SnapshotComponents): 
       const volume = parameter(request, 'name')
       return serve(components, request, {
         volume,
-        operation: (snapshots, repository, { Snapshot, Site }) =>
-          snapshots.restore(repository, volume, Snapshot, Site || ownSite(components)),
+        async operation(snapshots, repository, { Snapshot, Site }) {
+          const site = Site || ownSite(components)
+          const result = await snapshots.restore(repository, volume, Snapshot, site)
+          const { KeptAs: kept } = result
+          const attributes = { snapshot: result.Snapshot.ID, ...(kept !== undefined && { kept }) }
+          components.events.emit({ type: 'volume', action: 'restore', id: volume, attributes })
+          return result
+        },
       })
     }),
   ]

@@ -36,7 +36,7 @@ function unfinished(deployment: Deployment): Finding {
   const { Wait: wait, ServiceIDs: ids } = progress
   const advice: Partial<Record<DeploymentWait['For'], string>> = {
     promotion: `to continue: skein service promote ${wait?.Service}`,
-    upload: `if its client is gone, deploy the stack again, or stop it: skein stack cancel ${stack}`,
+    upload: `if its client is gone, deploy again, or stop it: skein stack cancel ${stack}`,
   }
   const Advice = (wait && advice[wait.For]) ?? `to follow it: skein stack attach ${stack}`
   return {

@@ -20,7 +20,7 @@ const FULL_DISK_ADVICE = 'free some space on that node; the copy is retried with
 
 /** Nodes of all releases report these only as text. A copy that fails has another message. */
 const AWAITED_COPY =
-  /the standby(?: has not received a copy of volume \S+ yet|'s data is from before the last takeover)/
+  /the standby(?: has not received a copy of volume \S+ yet|'s data is from before the last \w+)/
 
 /** The obstacles that every standby has after a deployment, a move or a restart. */
 const PREPARATION = new RegExp(

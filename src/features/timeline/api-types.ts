@@ -32,6 +32,12 @@ export const ENTRY_KINDS = [
   'service-created',
   'service-updated',
   'service-removed',
+  'stack-removed',
+  'node-removed',
+  'volume-removed',
+  'volume-restored',
+  'swarm-restored',
+  'cluster-forced',
   'canary-waiting',
   'canary-promoted',
   'update-completed',
@@ -78,7 +84,7 @@ export interface TimelineEntryJson {
   /** Such as `power-cut` or `problem-began`. Later releases may add kinds. */
   readonly Kind: string
   readonly Severity: 'info' | 'warning' | 'critical'
-  /** The ID of a node, a service or a container, an image's digest, or `managers`. */
+  /** The ID of the object that the entry is about, a volume's name, or `managers`. */
   readonly SubjectID: string
   /** The name of that object. */
   readonly Subject: string

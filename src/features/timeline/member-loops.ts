@@ -9,6 +9,7 @@ import type { StoreView } from '../../store/view.ts'
 import type { Journal } from './journal.ts'
 import { restartState, type Lifecycle } from './lifecycle.ts'
 import type { ProblemWatch } from './problem-watch.ts'
+import { recordRemoval } from './removals.ts'
 import { RECORDED_TABLES, occurrenceOf } from './swarm-changes.ts'
 
 /** Listing the problems is not free, so changes cause it at most this often. */
@@ -61,6 +62,7 @@ function changeLoop({ member: { store, raft }, journal, isCurrent }: Sources): L
         if (store.index <= replayedIndex || !isCurrent()) return
         const occurrence = occurrenceOf(store, change)
         if (occurrence !== undefined) journal.record(occurrence)
+        recordRemoval(journal, store, change)
       },
     }),
   }

@@ -7,6 +7,7 @@ import { bootId } from '../../host/process-identity.ts'
 import type { TimelineComponents } from './collect.ts'
 import { takeHungMarker } from '../../setup/system/notify-systemd.ts'
 import { CrashWatch } from './crashes.ts'
+import { dataOccurrence } from './data-events.ts'
 import { EntryFiles } from './entry-files.ts'
 import { Journal } from './journal.ts'
 import { Lifecycle } from './lifecycle.ts'
@@ -41,7 +42,13 @@ export async function openTimeline(node: FeatureNode): Promise<OpenFeature<Timel
       return (container?.local?.restart.name ?? 'no') !== 'no'
     },
   })
-  started.defer(base.events.subscribe((event) => crashes.onEvent(event)))
+  started.defer(
+    base.events.subscribe((event) => {
+      crashes.onEvent(event)
+      const occurrence = dataOccurrence(event)
+      if (occurrence !== undefined) journal.record(occurrence)
+    }),
+  )
 
   const readOwnTimeline: TimelineComponents['readOwnTimeline'] = async (query) => {
     const { entries, warnings } = await journal.read()

@@ -1,4 +1,4 @@
-/** Finds the deployments, volume failovers and changes of availability in a change to the store. */
+/** Finds the deployments, volume failovers and changes to nodes in a change to the store. */
 import { pluralise } from '../../base/wording.ts'
 import { durationText } from '../../formats/quantity.ts'
 import { CHANNEL_TABLES } from '../../store/tables/channels.ts'
@@ -46,9 +46,9 @@ export function occurrenceOf(
     const found = deployment(store, change)
     return found && { ...found, ...shared, subjectId: change.id, subject }
   }
-  if (change.table === 'nodes' && change.before && change.after) {
-    const subject = change.after.description.hostname
-    const found = availabilityChange(change.before, change.after)
+  if (change.table === 'nodes' && change.before) {
+    const subject = (change.after ?? change.before).description.hostname
+    const found = nodeChange(change.before, change.after)
     return found && { ...found, ...shared, subjectId: change.id, subject }
   }
   if (change.table !== 'slotVolumes' || !change.after) return undefined
@@ -106,7 +106,12 @@ function imageOf({ spec }: Service): string {
   return spec.TaskTemplate.ContainerSpec.Image.replace(/(sha256:[\da-f]{12})[\da-f]+$/, '$1')
 }
 
-function availabilityChange(before: Node, after: Node): Finding | undefined {
+function nodeChange(before: Node, after: Node | undefined): Finding | undefined {
+  if (after === undefined) {
+    const state = before.status.state === 'down' ? ' while it was down' : ''
+    const message = `the node was removed from the swarm${state}`
+    return { kind: 'node-removed', severity: 'warning', message }
+  }
   const [from, to] = [before.spec.Availability, after.spec.Availability]
   if (from === to) return undefined
   const message = `availability changed from ${from} to ${to}`

@@ -12,7 +12,9 @@ import { injectFault } from '../../base/testing/disk-faults.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import { MemberHooks } from '../../daemon/member-hooks.ts'
-import { nodeDraft, serviceSpec } from '../../store/testing/fixtures.ts'
+import { Store } from '../../store/store.ts'
+import { nodeDraft, serviceSpec, writeTo } from '../../store/testing/fixtures.ts'
+import { terminalText } from './cli/terminal-text.ts'
 import { CrashWatch } from './crashes.ts'
 import { EntryFiles, FILE_BYTES_MAX } from './entry-files.ts'
 import type { Occurrence, SentEntry, StoredEntry } from './entry.ts'
@@ -24,6 +26,7 @@ import { nodeTimeline } from './node-timeline.ts'
 import { openTimeline } from './open-timeline.ts'
 import { ProblemWatch } from './problem-watch.ts'
 import { restartProblems } from './problems.ts'
+import { recordRemoval } from './removals.ts'
 import { RunMarker } from './run-marker.ts'
 import { occurrenceOf } from './swarm-changes.ts'
 import { watchClock, withCorrectedTimes } from './times.ts'
@@ -484,7 +487,53 @@ test("a change of a node's availability is a shared entry, and its other changes
     occurrenceOf(store, { table: 'nodes', id: 'n', before, after } as never)
   const message = 'availability changed from active to drain'
   t.like(found(active, drained), { id: 'n-1', isShared: true, subject: 'a', message })
-  t.is(found(drained, drained) ?? found(undefined, active) ?? found(active, undefined), undefined)
+  t.is(found(drained, drained) ?? found(undefined, active), undefined)
+})
+
+test('the problems of a removed node, and then of its site, do not end as if it were back', async (t) => {
+  const [journal, store] = [(await setUp(t)).open(), new Store()]
+  const spec = { ...nodeDraft('a').spec, Labels: { 'skein.site': 'north' } }
+  for (const id of ['a', 'b'])
+    writeTo(store, { type: 'create', table: 'nodes', object: nodeDraft(id, { spec }) })
+  const began = { kind: 'problem-began', severity: 'critical', message: '' } as const
+  journal.record({ ...began, problem: 'node-down', subjectId: 'a' })
+  journal.record({ ...began, problem: 'site-offline', subjectId: 'site:north' })
+  const remove = async (id: string): Promise<string | undefined> => {
+    const before = store.get('nodes', id)
+    writeTo(store, { type: 'remove', table: 'nodes', id })
+    recordRemoval(journal, store, { table: 'nodes', id, before } as never)
+    return (await journal.read()).entries.at(-1)?.message
+  }
+  t.is(await remove('a'), 'node-down no longer applies, because the node was removed')
+  t.is(
+    await remove('b'),
+    "site-offline no longer applies, because the site's last node was removed",
+  )
+  t.deepEqual(journal.openProblems(), [])
+  await journal.settled()
+})
+
+test('on a terminal, nothing is too wide or lost, and failovers and power cuts are marked', (t) => {
+  const row = { Time: '2026-03-01 02:14:09', Node: 'n2', Problem: '', Subject: 'db' }
+  const rows = [
+    { ...row, Kind: 'standby-takeover', Message: 'the standby of replica 1 took over from n1' },
+    { ...row, Kind: 'service-created', Subject: 'Q'.repeat(63), Message: `a ${'Z'.repeat(99)}` },
+    { ...row, Kind: 'power-cut', Time: '2026-03-02 00:00:01?', Message: 'started\u001B[2J' },
+  ]
+  for (const columns of [40, 80, 200, Infinity]) {
+    const text = terminalText(rows, { columns })
+    t.true(
+      text.split('\n').every(({ length }) => length <= columns),
+      text,
+    )
+    t.deepEqual([text.match(/Q/g)?.length, text.match(/Z/g)?.length], [63, 99])
+    t.regex(
+      text,
+      /^2026-03-01\n!! 02:14:09 +db +FAILOVER on n2:[^!]+\n2026-03-02\n!! 00:00:01\? db +POWER CUT:/,
+    )
+    t.false(text.includes('\u001B'))
+  }
+  t.true(terminalText(rows, { columns: 80, hasColours: true }).includes('\u001B[31m!! '))
 })
 
 test("a deployment appears once, and a worker cannot replace or end a manager's entry", (t) => {

@@ -7,6 +7,7 @@ import { FORMAT_FLAG, type Command, type CommandContext } from '../../../cli/par
 import { durationText } from '../../../formats/quantity.ts'
 import type { TimelineEntryJson, TimelineJson } from '../api-types.ts'
 import { unansweredWarnings } from '../unanswered.ts'
+import { terminalText, type EntryRow } from './terminal-text.ts'
 
 const DEFAULT_PERIOD = '24h'
 const COLUMNS = ['Time', 'Node', 'Kind', 'Subject', 'Message'] as const
@@ -69,6 +70,10 @@ async function printEntries(
     for (const entry of entries) context.console.write(`${JSON.stringify(entry)}\n`)
     return
   }
+  if (context.console.isTerminal && !args.has('format')) {
+    context.console.write(terminalText(entries.map(rowOf), context.console), 'verbatim')
+    return
+  }
   await printRows(context, entries.map(rowOf), {
     args,
     identifier: 'Message',
@@ -76,7 +81,7 @@ async function printEntries(
   })
 }
 
-function rowOf(entry: TimelineEntryJson): Row {
+function rowOf(entry: TimelineEntryJson): Row & EntryRow {
   const { ID, NodeID, Node, Kind, Severity, SubjectID, Subject, Problem = '', Count = 1 } = entry
   const fields = { ID, NodeID, Node, Kind, Severity, SubjectID, Subject, Problem }
   return {
