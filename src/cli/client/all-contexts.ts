@@ -32,8 +32,11 @@ export class AllContexts implements Disposable {
   readonly #failovers = new Map<string, ManagerFailover>()
   readonly #agent = reusingAgent()
 
-  /** @throws CommandError if the contexts cannot be read */
+  /** @throws CommandError if the contexts cannot be read, or a deploy key is set */
   constructor(cli: CliEnvironment, { isLongLived }: { readonly isLongLived: boolean }) {
+    if (cli.deployKey !== undefined) {
+      throw new CommandError('SKEIN_KEY is set, but the contexts would not use the key; unset it')
+    }
     const { environment } = cli
     const saved = Object.entries(readContexts(environment).contexts)
     const local = { host: contextHost(environment, DEFAULT_CONTEXT), description: '' }

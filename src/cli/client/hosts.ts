@@ -39,6 +39,11 @@ export function selectedAddress(
   return host ?? (environment['SKEIN_HOST'] || environment['DOCKER_HOST'] || undefined)
 }
 
+/** Whether a daemon is reached over the network, with SSH or with a deploy key. */
+export function isRemoteHost(host: string): boolean {
+  return /^(?:ssh|skein):\/\//.test(host)
+}
+
 /** Returns the name of the flag that selects a daemon, if one was given. */
 export function hostFlag({ host, context }: HostChoice = {}): string | undefined {
   if (host !== undefined) return '--host'

@@ -47,7 +47,7 @@ interface SummaryOptions {
 }
 
 export async function showAllContexts(cli: CliEnvironment, args: Arguments): Promise<number> {
-  const flag = hostFlag(cli.hostChoice) ?? (cli.deployKey === undefined ? undefined : 'SKEIN_KEY')
+  const flag = hostFlag(cli.hostChoice)
   if (flag !== undefined) throw usageError(`--all-contexts and ${flag} cannot be used together`)
   using all = new AllContexts(cli, { isLongLived: false })
   // Ctrl-C does not reach the `ssh` processes, so this process must live to end them.

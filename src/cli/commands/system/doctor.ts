@@ -9,7 +9,7 @@ import type { Command, CommandContext } from '../../parser/command.ts'
 import type { Finding } from '../../../setup/doctor/doctor.ts'
 import type { RunningDaemon } from '../../../setup/doctor/network-checks.ts'
 import { ApiError, ConnectionError } from '../../../client/connection.ts'
-import { hostFlag } from '../../client/hosts.ts'
+import { hostFlag, isRemoteHost } from '../../client/hosts.ts'
 import { printObject } from '../inspect.ts'
 import { checkLink } from '../node/links.ts'
 import { defaultDataDirectory, defaultSocketPath } from '../../default-paths.ts'
@@ -88,7 +88,7 @@ async function findDaemon({
   hostChoice,
 }: CommandContext): Promise<LocalDaemon | undefined> {
   const { host } = client
-  if (host.startsWith('ssh:')) {
+  if (isRemoteHost(host)) {
     const advice = `To check ${host}, log in there and run skein doctor.`
     if (hostFlag(hostChoice) !== undefined) {
       throw new CommandError(`skein doctor can check only the machine that it runs on. ${advice}`)

@@ -1,6 +1,7 @@
 /** Sends a build context to the daemon, and follows the build there. */
 import { Readable, pipeline } from 'node:stream'
 import { constants, createGzip } from 'node:zlib'
+import { isRemoteHost } from '../../../cli/client/hosts.ts'
 import { BuildApi, type BuildMessage, type BuildOptions } from './build-api.ts'
 import { CommandError } from '../../../cli/parser/command.ts'
 import type { ApiClient } from '../../../client/connection.ts'
@@ -46,7 +47,7 @@ function openBody(
   { archive, isCompressed }: BuildContext,
 ): Readable {
   const plain = Readable.from(reportProgress(archive, output), { objectMode: false })
-  if (isCompressed || !client.host.startsWith('ssh:')) return plain
+  if (isCompressed || !isRemoteHost(client.host)) return plain
   // The returned stream emits any error, so the callback has nothing to do.
   return pipeline(plain, createGzip({ level: constants.Z_BEST_SPEED }), () => {})
 }

@@ -51,7 +51,7 @@ test('a key is never ignored in favour of a connection with full access', async 
     t.false(err.includes('horse') || err.includes(KEY))
   }
   const all = await runInProcess(['status', '--all-contexts'], { SKEIN_KEY: KEY })
-  t.regex(all.err, /--all-contexts and SKEIN_KEY cannot be used together/)
+  t.regex(all.err, /the contexts would not use the key/)
 })
 
 test('a key in place of an address is not repeated, and an address needs a key', async (t) => {
