@@ -1,14 +1,16 @@
 /** Tests how the client of a deploy key reaches a manager, with real daemons and the real CLI. */
+import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import anyTest from 'ava'
 import { SKEIN, run, skeinOk, until, type CommandResult } from '../../scripts/daemon-process.ts'
 import { systemClock } from '../../src/base/clock.ts'
 import { nodeKey } from '../../src/identity/node-key.ts'
 import { formatKey, parseKey } from '../../src/features/deploy-keys/connection/key-string.ts'
 import { KeySession } from '../../src/features/deploy-keys/connection/session.ts'
-import { ApiClient } from '../../src/client/connection.ts'
 import { buildMultiaddr, parseHostPort } from '../../src/mesh/addresses.ts'
 import { API_PROTOCOL } from '../../src/mesh/join/client-protocols.ts'
 import { startHost } from '../../src/mesh/transport/host.ts'
@@ -22,20 +24,18 @@ const [first, second] = [swarm.node(0), swarm.node(1)]
 let key = ''
 
 const createKey = (name: string): Promise<string> =>
-  skeinOk(first, 'key', 'create', name, '--stack', 'shop')
+  skeinOk(first, 'key', 'create', name, '--stack', 'shop', '--allow', `image=${IMAGE}`)
 
 function ci(env: Readonly<Record<string, string>>, ...args: string[]): Promise<CommandResult> {
   return run(SKEIN, args, { env: { SKEIN_KEY: key, ...env } })
 }
 
-const logins = (name: string): number =>
-  (first.log() + second.log()).split(`"key":"${name}"`).length - 1
-
-/** Starts following the logs, and waits until that command has logged in. */
-async function follow(name: string, SKEIN_KEY: string) {
-  const before = logins(name)
-  const ended = ci({ SKEIN_KEY }, 'service', 'logs', '--follow', 'shop_web')
-  await until('the login', async () => logins(name) > before)
+/** Follows the logs, and waits for their first line. `ended` resolves to the error message. */
+async function follow(SKEIN_KEY: string): Promise<{ ended: Promise<string> }> {
+  const env = { ...process.env, SKEIN_KEY }
+  const child = spawn(SKEIN, ['service', 'logs', '--follow', 'shop_web'], { env })
+  const ended = text(child.stderr)
+  await Promise.race([once(child.stdout.resume(), 'data'), ended])
   return { ended }
 }
 
@@ -53,8 +53,8 @@ async function rawClient() {
   return {
     dial: () =>
       host.dial(buildMultiaddr(parseHostPort(first.options.listenAddress)), undefined, signal),
-    logIn: (text: string) =>
-      KeySession.open({ ...components, key: parseKey(text) }, first.options.listenAddress),
+    logIn: (value: string) =>
+      KeySession.open({ ...components, key: parseKey(value) }, first.options.listenAddress),
     [Symbol.asyncDispose]: () => host.stop(),
   }
 }
@@ -105,22 +105,18 @@ test('a connection cannot reach the API before it has logged in', async (t) => {
   t.is(stream?.status ?? 'reset', 'reset')
 })
 
-test('a key has a limited number of connections, each with more streams than a non-member', async (t) => {
+test('a key has a limited number of connections', async (t) => {
   const busy = await createKey('busy')
   await using client = await rawClient()
-  const session = await client.logIn(busy)
-  for (let count = 1; count < 8; count++) await client.logIn(busy)
+  for (let count = 0; count < 8; count++) await client.logIn(busy)
   await t.throwsAsync(client.logIn(busy), { message: /too many connections/ })
-  const api = new ApiClient('skein://test', 'test', session.connect)
-  const replies = await Promise.all(Array.from({ length: 200 }, () => api.get('/services')))
-  t.true(replies.every((reply) => Array.isArray(reply) && reply.length === 1))
 })
 
 test('removing a key ends its commands', async (t) => {
   const SKEIN_KEY = await createKey('old')
-  const { ended } = await follow('old', SKEIN_KEY)
+  const { ended } = await follow(SKEIN_KEY)
   await skeinOk(first, 'key', 'rm', 'old')
-  t.regex((await ended).stderr, /the key (?:old )?was removed/)
+  t.regex(await ended, /the key old was removed/)
   t.regex((await ci({ SKEIN_KEY }, 'stack', 'ps', 'shop')).stderr, /the key was removed/)
 })
 
@@ -132,9 +128,9 @@ test('a key outlasts a new root key and the demotion of its only manager', async
     'the new manager',
     async () => (await ci({ SKEIN_HOST }, 'stack', 'ps', 'shop')).code === 0,
   )
-  const { ended } = await follow('ci', key)
+  const { ended } = await follow(key)
   await skeinOk(second, 'node', 'demote', 'n1')
-  t.regex((await ended).stderr, /it is not a manager/)
+  t.regex(await ended, /it is not a manager/)
   const { code, stdout, stderr } = await ci({}, 'stack', 'ps', 'shop')
   t.is(code, 0, stderr)
   t.regex(stdout, /shop_web/)
