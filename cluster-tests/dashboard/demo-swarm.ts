@@ -2,9 +2,9 @@
 import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { skeinOk } from '../../scripts/daemon-process.ts'
+import { skeinOk, type Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
-import { IMAGE, type TestSwarm } from '../harness/swarm.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const NODES = ['gateway', 'office', 'storeroom', 'till-1', 'till-2']
 const IMAGES = [
@@ -123,6 +123,24 @@ export async function populate(swarm: TestSwarm): Promise<void> {
     '0',
   ]
   await run('service', 'update', ...update, 'shop_web')
+}
+
+/** Starts two more swarms of one node, with different versions. A third is never started. */
+export async function createOtherShops(
+  resources: AsyncDisposableStack,
+): Promise<Record<string, Daemon>> {
+  const swarms = resources.use(new TestSwarm(3, 118))
+  for (const [index, image] of ['shop/web:2.4', 'shop/web:2.3'].entries()) {
+    const daemon = swarms.node(index)
+    const file = join(swarms.directory, 'stack.yml')
+    writeFileSync(file, JSON.stringify({ services: { web: { image } } }))
+    await daemon.start()
+    await skeinOk(daemon, 'swarm', 'init')
+    await swarms.loadImage(daemon)
+    await skeinOk(daemon, 'tag', IMAGE, image)
+    await skeinOk(daemon, 'stack', 'deploy', '--compose-file', file, 'shop')
+  }
+  return { airport: swarms.node(0), market: swarms.node(1), station: swarms.node(2) }
 }
 
 /** Adds a service that no node can run, because none has the required label. */

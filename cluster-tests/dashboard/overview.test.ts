@@ -1,6 +1,6 @@
 /** The overview in Chromium, while nodes and the dashboard's own connection fail and recover. */
 import ava from 'ava'
-import { SKEIN, skeinOk } from '../../scripts/daemon-process.ts'
+import { SKEIN, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import {
   DESKTOP,
@@ -38,6 +38,8 @@ const HOSTILE_HOST = {
 const manage = (...args: string[]) => skeinOk(swarm.node(0), ...args)
 const health = (text: string | RegExp, { page } = tab) =>
   page.locator('.health').getByText(text).waitFor()
+const failover = (text: RegExp, { page } = tab) =>
+  page.getByRole('region', { name: 'Failovers' }).getByText(text).waitFor()
 const runningOn = (node: string) => tab.page.locator(`[data-node="${node}"] [data-state="running"]`)
 
 test('a node outside a swarm says so, and the page follows it into a new one', async (t) => {
@@ -147,6 +149,7 @@ test('when a node is killed, the problem appears and its task moves', async (t) 
   await health(/^1 of 2 nodes is down/)
   await tab.page.getByRole('link', { name: `Node ${HOSTILE_TEXT_SHOWN} is down` }).waitFor()
   await runningOn('n1').nth(1).waitFor()
+  await failover(/was lost, so web\.\d moved to n1/)
   t.is(await tab.page.locator('[data-task]').count(), 2)
   t.deepEqual(await tab.findings(), [])
 })
@@ -162,4 +165,29 @@ test('the page reconnects after its daemon is killed, and signing out ends the s
   await page.reload()
   await page.getByRole('heading', { name: 'Sign in' }).waitFor()
   t.deepEqual(await tab.findings(), [])
+})
+
+test('the takeover of a standby is shown as a failover (long)', async (t) => {
+  await using site = new TestSwarm(3, 158)
+  const run = (line: string) => skeinOk(site.node(0), ...line.split(' '))
+  await site.start()
+  await site.form(1)
+  await site.loadImage()
+  for (const node of ['n2', 'n3']) await run(`node update --label-add skein.site=a ${node}`)
+  await run(
+    `service create --name db --label skein.standby=on --constraint node.role==worker ${IMAGE}`,
+  )
+  const standby = (field: string) =>
+    skeinOk(site.node(0), 'status', '--format', `{{(index .Standbys 0).${field}}}`)
+  await until('the standby', async () => (await standby('State')) === 'ready')
+  await using ownServer = await DashboardProcess.start(site.node(0))
+  await using ownBrowser = await TestBrowser.launch()
+  const own = await ownBrowser.open(ownServer.link)
+  const primary = await standby('Primary')
+  const [lost, survivor] = primary === 'n2' ? [1, 2] : [2, 1]
+  await site.cutPower(site.node(lost))
+  // Without a LAN, the standby cannot tell that the primary is gone.
+  await skeinOk(site.node(survivor), 'task', 'take-over', 'db.1')
+  await failover(new RegExp(`took over from ${primary}`), own)
+  t.deepEqual(await own.findings(), [])
 })

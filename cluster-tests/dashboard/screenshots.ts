@@ -5,11 +5,12 @@ import { join } from 'node:path'
 import { ROOT } from '../../scripts/daemon-process.ts'
 import { HELP, parseCommandLine } from '../../scripts/usage.ts'
 import { DashboardProcess, PHONE, TestBrowser, type Tab } from '../harness/browser.ts'
-import { addStuckService, createDemoSwarm, haveIncidents, populate } from './demo-swarm.ts'
+import { addStuckService, createDemoSwarm, createOtherShops } from './demo-swarm.ts'
+import { haveIncidents, populate } from './demo-swarm.ts'
 
 const USAGE = `Usage: npm run screenshots [-- --output DIRECTORY]
 
-Start five daemons, deploy a demo stack and take the screenshots. This takes about five minutes,
+Start seven daemons, deploy a demo stack and take the screenshots. This takes about five minutes,
 and requires root, Chromium, restic and pngquant. The exit status is 1 if axe finds a problem on any
 of the pages.
 
@@ -29,7 +30,7 @@ const { output } = parseCommandLine(USAGE, {
 }).values
 
 /** Saves the page down to the end of `lastPart`, or as much as fits on the screen. */
-async function capture(tab: Tab, name: string, lastPart?: string): Promise<void> {
+async function capture(tab: Tab, name: string, lastPart?: string, margin = 14): Promise<void> {
   const { page } = tab
   const screen = page.viewportSize() ?? SCREEN
   const box = lastPart === undefined ? null : await page.locator(lastPart).last().boundingBox()
@@ -37,7 +38,7 @@ async function capture(tab: Tab, name: string, lastPart?: string): Promise<void>
   if (bottom !== null)
     await page.setViewportSize({
       ...screen,
-      height: Math.max(SIDEBAR_HEIGHT, Math.ceil(bottom + 14)),
+      height: Math.max(SIDEBAR_HEIGHT, Math.ceil(bottom + margin)),
     })
   const path = join(output, `dashboard-${name}.png`)
   await page.screenshot({ path, animations: 'disabled' })
@@ -75,7 +76,7 @@ async function captureWorkloads(tab: Tab): Promise<void> {
   await file.evaluate((area) => area.scrollTo(0, 0))
   await page.getByRole('button', { name: 'Dry run' }).click()
   await page.getByLabel('Changes', { exact: true }).waitFor()
-  await capture(tab, 'stack', '#stack-content')
+  await capture(tab, 'stack', '.card >> nth=0')
 }
 
 async function captureSettings(tab: Tab): Promise<void> {
@@ -120,7 +121,7 @@ async function captureProblems(tab: Tab): Promise<void> {
   await tab.goto('/')
   await page.getByText('1 of 5 nodes is down and 1 of 7 services needs attention.').waitFor()
   await page.locator('.tile.busy').first().waitFor({ state: 'detached' })
-  await capture(tab, 'overview', '.card >> nth=0')
+  await capture(tab, 'overview', '.card:has([data-node])')
 
   await tab.goto('/volumes?size=1')
   await page.getByRole('table').waitFor()
@@ -128,7 +129,7 @@ async function captureProblems(tab: Tab): Promise<void> {
 
   await tab.goto('/timeline?range=15m')
   await page.getByRole('table').waitFor()
-  await capture(tab, 'timeline', 'tbody tr >> nth=4')
+  await capture(tab, 'timeline', 'tbody tr >> nth=4', 0)
 
   await tab.goto('/')
   await page.emulateMedia({ colorScheme: 'dark' })
@@ -152,3 +153,9 @@ await captureNodes(tab)
 await swarm.cutPower(swarm.node(3))
 await addStuckService(swarm)
 await captureProblems(tab)
+
+const shops = { harbour: swarm.node(0), ...(await createOtherShops(resources)) }
+await using listServer = await DashboardProcess.startFor(shops, swarm.directory)
+const list = await browser.open(listServer.link, { viewport: { ...SCREEN, height: 540 } })
+await list.page.getByText('Last checked').waitFor()
+await capture(list, 'swarms')

@@ -6,6 +6,16 @@ import { nodeDraft } from '../../src/store/testing/fixtures.ts'
 import type { Action } from '../../src/store/transactions/transaction.ts'
 import { DashboardProcess, HOSTILE_TEXT, PHONE, TestBrowser } from '../harness/browser.ts'
 
+/** Lists the words in the table that span several lines. */
+const BROKEN_WORDS = `[...document.querySelectorAll('td *')]
+  .flatMap((element) => [...element.childNodes].filter((node) => node instanceof Text))
+  .flatMap((node) => [...node.data.matchAll(/\\S+/g)].filter(({ 0: word, index }) => {
+    const range = new Range()
+    range.setStart(node, index)
+    range.setEnd(node, index + word.length)
+    return new Set([...range.getClientRects()].map(({ top }) => top)).size > 1
+  }).map(([word]) => word))`
+
 /** The site shop-70 is offline, and the last site has a hostile name and one node down. */
 async function addSites(swarm: LocalSwarm): Promise<void> {
   await swarm.init({
@@ -53,5 +63,10 @@ testRequiring('chromium')('100 sites are grouped, with the worst first', async (
   t.is(await table.getByRole('link').count(), 3)
   await page.getByRole('combobox', { name: 'Site' }).press('ArrowDown')
   await table.getByRole('rowheader', { name: /degraded 2 of 3 ready/ }).waitFor()
+  t.deepEqual(await tab.findings(), [])
+
+  await page.setViewportSize({ width: 900, height: 800 })
+  await tab.goto('/nodes?site=shop-70')
+  t.deepEqual(await page.evaluate(BROKEN_WORDS), [])
   t.deepEqual(await tab.findings(), [])
 })

@@ -5,6 +5,7 @@ import axe from 'axe-core'
 import { chromium, type Browser, type BrowserContextOptions } from 'playwright-core'
 import type { Page, Request } from 'playwright-core'
 import { SKEIN, SLOWDOWN_FACTOR, type Daemon } from '../../scripts/daemon-process.ts'
+import { writeContexts } from '../../src/cli/client/contexts.ts'
 
 /** Only a failing test waits this long. */
 const TIMEOUT_MS = 90_000 * SLOWDOWN_FACTOR
@@ -33,12 +34,29 @@ export class DashboardProcess {
     this.#child = child
   }
 
-  static async start(
+  static start(
     daemon: Pick<Daemon, 'socket'>,
     ...flags: readonly string[]
   ): Promise<DashboardProcess> {
-    const args = ['--host', `unix://${daemon.socket}`, 'ui', '--port', '0', ...flags]
-    const child = spawn(SKEIN, args, { stdio: ['ignore', 'pipe', 'pipe'] })
+    return this.#spawn(['--host', `unix://${daemon.socket}`, 'ui', '--port', '0', ...flags])
+  }
+
+  /** Serves a context for each daemon. The contexts are saved under `directory`. */
+  static startFor(
+    daemons: Readonly<Record<string, Pick<Daemon, 'socket'>>>,
+    directory: string,
+  ): Promise<DashboardProcess> {
+    const env = { XDG_CONFIG_HOME: directory, SKEIN_HOST: '', DOCKER_HOST: '', SKEIN_CONTEXT: '' }
+    const entries = Object.entries(daemons).map(
+      ([name, { socket }]) => [name, { host: `unix://${socket}`, description: '' }] as const,
+    )
+    writeContexts(env, { current: 'default', contexts: Object.fromEntries(entries) })
+    return this.#spawn(['ui'], env)
+  }
+
+  static async #spawn(args: readonly string[], settings = {}): Promise<DashboardProcess> {
+    const env = { ...process.env, ...settings }
+    const child = spawn(SKEIN, args, { env, stdio: ['ignore', 'pipe', 'pipe'] })
     const link = await new Promise<string>((resolve, reject) => {
       let output = ''
       const read = (chunk: Buffer): void => {

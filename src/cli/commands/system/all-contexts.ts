@@ -13,6 +13,7 @@ import type { ApiClient } from '../../../client/connection.ts'
 import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
 import { moreProblemsText, stacksText } from '../../../client/swarm-summary.ts'
 import type { StackSummary, SwarmSummary } from '../../../client/swarm-summary.ts'
+import { ACCESS_HEADER } from '../../../http/callers.ts'
 import { STACK_LABEL } from '../../../store/specs/spec.ts'
 import { AllContexts } from '../../client/all-contexts.ts'
 import { NoManagerError } from '../../client/failover/manager-failover.ts'
@@ -43,6 +44,8 @@ const HEALTH_BY_STATE = new Map<string, SwarmSummary['Health']>([
 interface SummaryOptions {
   /** Whether a swarm that seems healthy confirms that with its nodes. */
   readonly confirms: boolean
+  /** Makes the daemons mask text that may hold secrets. */
+  readonly isMasked?: boolean
   readonly signal: AbortSignal
 }
 
@@ -53,30 +56,26 @@ export async function showAllContexts(cli: CliEnvironment, args: Arguments): Pro
   // Ctrl-C does not reach the `ssh` processes, so this process must live to end them.
   const signal = stopSignal(cli.interruption())
   const confirms = args.flag('check')
-  const summaries = await summariseAll(all, { confirms, signal })
+  const names = [...all.contexts.keys()]
+  const summaries = await Promise.all(
+    names.map((name) => summarise(all, name, { confirms, signal })),
+  )
   if (signal.aborted) return EXIT_INTERRUPTED
   if (args.text('format')) for (const summary of summaries) await printObject(cli, args, summary)
   else cli.console.write(summaryTable(summaries, cli.console), 'verbatim')
   return confirms && summaries.some(({ Health }) => Health !== 'healthy') ? 1 : 0
 }
 
-export async function summariseAll(
-  all: AllContexts,
-  options: SummaryOptions,
-): Promise<SwarmSummary[]> {
-  return await Promise.all([...all.contexts.keys()].map((name) => summarise(all, name, options)))
-}
-
 /** Any failure, even a response that makes no sense, affects only this swarm's line. */
 export async function summarise(
   all: AllContexts,
   Context: string,
-  { confirms, signal: stopped }: SummaryOptions,
+  options: SummaryOptions,
 ): Promise<SwarmSummary> {
-  using timeout = deadline(systemClock, TIMEOUT_SECONDS * 1000, Context, stopped)
+  using timeout = deadline(systemClock, TIMEOUT_SECONDS * 1000, Context, options.signal)
   const { signal } = timeout
   try {
-    const answer = ask(all.client(Context, 'status'), { confirms, signal })
+    const answer = ask(all.client(Context, 'status'), { ...options, signal })
     return { Context, ...(await rejectOnAbort(signal, answer)) }
   } catch (error) {
     return {
@@ -100,23 +99,27 @@ function failureText(error: unknown): string {
 /** Sends one request at a time, because each further connection starts a process on both ends. */
 async function ask(
   client: ApiClient,
-  { confirms, signal }: SummaryOptions,
+  { confirms, isMasked = false, signal }: SummaryOptions,
 ): Promise<Omit<SwarmSummary, 'Context'>> {
   const api = new SwarmApi(client)
   const { Swarm: swarm, ServerVersion } = await api.info(signal)
+  const query = confirms ? { confirm: 'true' } : {}
+  const headers = isMasked ? { [ACCESS_HEADER]: 'read' } : {}
   const report =
-    (await api.status(confirms ? { confirm: 'true' } : {}, signal)) ??
-    (await deriveReport(api, systemClock.wallMs()))
+    (await client
+      .request('GET /skein/status', { query, headers, signal })
+      .catch(ignoreStatus(404))) ?? (await deriveReport(api, systemClock.wallMs()))
   const failing = report.Problems.filter((problem) => failsCheck({ Problems: [problem] }))
   const Problems = [...new Set([...shownProblems({ Problems: failing }), ...failing])]
   const nodes = swarm.ControlAvailable
     ? ((await client.get('/nodes', {}, signal)) as NodeJson[])
     : []
   const releases = nodes.map(({ Description }) => Description.Engine.EngineVersion)
+  const outsideHealth = HEALTH_BY_STATE.get(swarm.LocalNodeState)
   return {
     Host: client.host,
-    Health: HEALTH_BY_STATE.get(swarm.LocalNodeState) ?? healthOf(Problems),
-    Problem: Problems.slice(0, 1).map(problemText).join(''),
+    Health: outsideHealth ?? healthOf(Problems),
+    Problem: (outsideHealth ? [report.Swarm] : Problems.slice(0, 1).map(problemText)).join(''),
     Problems,
     Releases: distinct([ServerVersion, ...releases]),
     Stacks: swarm.ControlAvailable ? await stacksOf(client, signal) : null,

@@ -12,12 +12,13 @@ import { HttpServer } from '../../../http/http-server.ts'
 import { empty, errorJson, json, type Reply } from '../../../http/reply.ts'
 import { Router, route, type Match } from '../../../http/router.ts'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
+import { splitContext } from '../context-path.ts'
 import { proxyRead, proxyStack, streamRead, type SessionRequest } from './api-proxy.ts'
 import { PAGE_NAME, type Assets } from './assets.ts'
 import { SECURITY_HEADERS, assertSameSite, type Site } from './browser-policy.ts'
 import { readMessage } from './messages.ts'
 import { actionSchema, performAction } from './perform-action.ts'
-import { Sessions, type Identity, type SessionComponents } from './sessions.ts'
+import { Sessions, type Identity, type SessionComponents, type SwarmList } from './sessions.ts'
 import { runShell } from './shell.ts'
 import { WebSockets, offeredToken, type Channel } from './web-sockets.ts'
 import { redactError } from '../../../api/access/reader-view.ts'
@@ -26,6 +27,8 @@ import { AssertionError } from '../../../base/assert.ts'
 import { CommandError } from '../../../base/command-error.ts'
 import type { Logger } from '../../../base/log.ts'
 import { ApiError, ConnectionError } from '../../../client/connection.ts'
+
+type Target = Pick<SessionRequest, 'path' | 'query'> & { readonly context: string | undefined }
 
 interface Failure {
   readonly message: string
@@ -44,7 +47,7 @@ export const HTTP_OPTIONS: ServerOptions = {
 }
 
 /** The paths that require a session. Any other path is a view or a bundle. */
-const PRIVATE_PATH = /^\/(?:session$|actions$|(?:api|stream|shell)\/)/
+const PRIVATE_PATH = /^\/(?:session$|swarms$|actions$|(?:api|stream|shell)\/)/
 
 const signInSchema = z.object({ Key: z.string() })
 
@@ -60,6 +63,10 @@ const ROUTES = new Router<Handler<Reply>>([
   route('DELETE', '/session', 'read', ({ session }) => {
     session.end()
     return empty(204)
+  }),
+  route('GET', '/swarms', 'read', (request) => {
+    const chunks = summaryLines(request.session.swarms(), request.signal)
+    return { type: 'stream', status: 200, contentType: 'application/x-ndjson', chunks }
   }),
   route('GET', '/api/{path*}', 'read', proxyRead),
   route('POST', '/actions', 'change', async ({ session, message }) =>
@@ -114,7 +121,7 @@ class DashboardHandler {
 
   async handle(message: IncomingMessage, requestSignal: AbortSignal): Promise<Reply> {
     const { method = 'GET', headers } = message
-    const target = splitUrl(message)
+    const { context, ...target } = splitUrl(message)
     let signal = requestSignal
     try {
       assertSameSite(this.#components.site, headers)
@@ -124,7 +131,9 @@ class DashboardHandler {
       const session = this.#sessions.find(token, message.socket.remoteAddress)
       signal = AbortSignal.any([signal, session.signal])
       const { handler, parameters } = ROUTES.match(method, target.path) ?? noSuchRoute()
-      return await handler({ ...target, session, message, signal }, parameters)
+      // Signing out ends the whole session, even if its swarm is unreachable.
+      const scoped = method === 'DELETE' ? session : await session.within(context, signal)
+      return await handler({ ...target, session: scoped, message, signal }, parameters)
     } catch (error) {
       const { status, message: text } = toFailure(error, signal, this.#components.log)
       if (PRIVATE_PATH.test(target.path)) return errorJson(status, text)
@@ -150,14 +159,14 @@ class DashboardHandler {
   }
 
   async #serveSocket(channel: Channel, message: IncomingMessage, open: AbortSignal): Promise<void> {
-    const target = splitUrl(message)
+    const { context, ...target } = splitUrl(message)
     let signal = open
     try {
       const session = this.#sessions.find(offeredToken(message) ?? '', message.socket.remoteAddress)
       session.addSocket(channel.closed)
       signal = AbortSignal.any([signal, session.signal])
       const { handler, parameters } = SOCKET_ROUTES.match('GET', target.path) ?? noSuchRoute()
-      const request = { ...target, session, message, signal }
+      const request = { ...target, session: await session.within(context, signal), message, signal }
       channel.close('done', await handler(channel, request, parameters))
     } catch (error) {
       channel.close('failed', toFailure(error, signal, this.#components.log))
@@ -177,13 +186,23 @@ class DashboardHandler {
   }
 }
 
-function describe({ role, user }: Identity): object {
-  return { Role: role, User: user }
+function describe({ role, user, context, swarms }: Identity): object {
+  return { Role: role, User: user, Context: context, Contexts: swarms?.contexts }
 }
 
-function splitUrl({ url = '/' }: IncomingMessage): Pick<SessionRequest, 'path' | 'query'> {
+/** @yields each summary as it arrives, so that a silent swarm does not delay the others */
+async function* summaryLines(swarms: SwarmList, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+  const pending = new Map(swarms.contexts.map((name) => [name, swarms.summarise(name, signal)]))
+  while (pending.size > 0) {
+    const summary = await Promise.race(pending.values())
+    pending.delete(summary.Context)
+    yield Buffer.from(`${JSON.stringify(summary)}\n`)
+  }
+}
+
+function splitUrl({ url = '/' }: IncomingMessage): Target {
   const [path = '/'] = url.split('?', 1)
-  return { path, query: new URLSearchParams(url.slice(path.length)) }
+  return { ...splitContext(path), query: new URLSearchParams(url.slice(path.length)) }
 }
 
 function noSuchRoute(): never {

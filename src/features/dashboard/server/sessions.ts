@@ -8,6 +8,7 @@ import { hashCredential, newCredential, type Role } from '../credentials.ts'
 import type { Clock } from '../../../base/clock.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import type { ApiClient } from '../../../client/connection.ts'
+import type { SwarmSummary } from '../../../client/swarm-summary.ts'
 import type { BaseComponents } from '../../../base/components.ts'
 
 /** A further sign-in ends the same user's least recently used session. */
@@ -25,8 +26,20 @@ export interface Identity {
   readonly role: Role
   /** Aborts if the credential is revoked. */
   readonly revoked?: AbortSignal
+  /** The context that leads to the swarm, in `skein ui`. */
+  readonly context?: string | undefined
+  /** Set if the user has several swarms. Each request must then name its context. */
+  readonly swarms?: SwarmList
   /** Returns a client that acts for the user. The audit log records `command`. */
   client(command: string): ApiClient
+}
+
+export interface SwarmList {
+  readonly contexts: readonly string[]
+  /** Reports a failure in the summary, instead of throwing it. */
+  summarise(context: string, signal: AbortSignal): Promise<SwarmSummary>
+  /** Returns who the user is in that swarm. @throws ApiError, CommandError, ConnectionError */
+  open(context: string, signal: AbortSignal): Promise<Identity>
 }
 
 export class Session {
@@ -73,6 +86,23 @@ export class Session {
   writer(command: string): ApiClient {
     if (this.identity.role === 'full') return this.identity.client(command)
     throw new SwarmError('PERMISSION_DENIED', 'you are signed in with the read-only role')
+  }
+
+  /**
+   * Returns the session for one request to a context's swarm. The session itself has no current
+   * swarm, because tabs share it.
+   * @throws NOT_FOUND, and the errors of {@link SwarmList.open}
+   */
+  async within(context: string | undefined, signal: AbortSignal): Promise<Session> {
+    if (context === undefined) return this
+    const identity = await this.swarms().open(context, signal)
+    return new Session(this.clock, { ...identity, revoked: this.signal })
+  }
+
+  /** @throws NOT_FOUND */
+  swarms(): SwarmList {
+    if (this.identity.swarms !== undefined) return this.identity.swarms
+    throw new SwarmError('NOT_FOUND', 'this dashboard serves only one swarm')
   }
 
   end(): void {

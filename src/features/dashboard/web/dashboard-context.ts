@@ -24,6 +24,13 @@ export function useDashboard(): Dashboard {
   return dashboard
 }
 
+/** Makes a command act on this page's swarm, whichever context is current in the terminal. */
+export function useCommandHere(command: string): string {
+  const context = useContext(DashboardContext)?.session.Context
+  if (context === undefined) return command
+  return command.replace(/^skein /, () => `skein --context ${context} `)
+}
+
 /** Returns the swarm's state, and renders again whenever it changes. */
 export function useSwarm(): SwarmState {
   return useSelection(useDashboard().swarm.state, (state) => state)

@@ -1,6 +1,15 @@
 /** Maps the URL to the view. Tabs, filters and selections live in the query string. */
 import type { AnchorHTMLAttributes, JSX } from 'preact'
+import { contextPrefix, splitContext } from '../context-path.ts'
 import { Observable, useSelection } from './observable.ts'
+
+/** The context in the URL. Changing it loads the page again, so that no state carries over. */
+export const URL_CONTEXT = splitContext(location.pathname).context
+
+/** Turns a path within this swarm's dashboard into one for the browser. */
+export function hrefOf(path: string): string {
+  return contextPrefix(URL_CONTEXT) + path
+}
 
 /** Mirrors `location`, which is global too. */
 const currentUrl = new Observable(new URL(location.href))
@@ -10,13 +19,17 @@ export function navigate(
   to: string,
   { replace = false }: { readonly replace?: boolean } = {},
 ): void {
-  if (replace) history.replaceState(null, '', to)
-  else history.pushState(null, '', to)
+  visit(hrefOf(to), replace)
+}
+
+function visit(href: string, replace: boolean): void {
+  if (replace) history.replaceState(null, '', href)
+  else history.pushState(null, '', href)
   currentUrl.set(new URL(location.href))
 }
 
 export function usePath(): string {
-  return useSelection(currentUrl, ({ pathname }) => pathname)
+  return useSelection(currentUrl, ({ pathname }) => splitContext(pathname).path)
 }
 
 /** Returns a query parameter (empty if it is absent), and a setter that adds no history entry. */
@@ -30,7 +43,7 @@ export function withQuery(name: string, value: string): string {
   const url = new URL(location.href)
   if (value === '') url.searchParams.delete(name)
   else url.searchParams.set(name, value)
-  return url.pathname + url.search
+  return splitContext(url.pathname).path + url.search
 }
 
 /** Builds a path from segments that may contain any characters: `pathOf('nodes', id)`. */
@@ -47,8 +60,8 @@ export function listPath(list: string, filter: string): string {
 export function followLink(event: MouseEvent & { readonly currentTarget: Element }): void {
   if (event.button !== 0 || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return
   event.preventDefault()
-  const to = event.currentTarget.getAttribute('href') ?? '/'
-  navigate(to, { replace: to === location.pathname + location.search })
+  const to = event.currentTarget.getAttribute('href') ?? hrefOf('/')
+  visit(to, to === location.pathname + location.search)
 }
 
 type LinkProps = Omit<AnchorHTMLAttributes, 'role' | 'href'> & {
@@ -56,5 +69,5 @@ type LinkProps = Omit<AnchorHTMLAttributes, 'role' | 'href'> & {
 }
 
 export function Link(props: LinkProps): JSX.Element {
-  return <a {...props} onClick={followLink} />
+  return <a {...props} href={hrefOf(props.href)} onClick={followLink} />
 }

@@ -1,5 +1,6 @@
 /** The browser's client for the dashboard's server. Reads are passed on to the node's API. */
 import type { Action, ActionResult } from '../../actions.ts'
+import { contextPrefix } from '../../context-path.ts'
 import { LineSplitter } from './line-splitter.ts'
 import {
   queryText,
@@ -81,9 +82,12 @@ export interface StreamHandlers<T> {
 /** A signed-in client. Paths are those of the API, with their query: `/services?status=1`. */
 export class Api {
   readonly #token: string
+  readonly #prefix: string
   readonly #onUnauthorised: (error: RequestError) => void
 
-  constructor(token: string, onUnauthorised: (error: RequestError) => void) {
+  /** @param context selects the swarm, if the server has several */
+  constructor(token: string, onUnauthorised: (error: RequestError) => void, context?: string) {
+    this.#prefix = contextPrefix(context)
     this.#token = token
     this.#onUnauthorised = onUnauthorised
   }
@@ -101,7 +105,7 @@ export class Api {
   /** Sends a request to a path of the dashboard's server. @throws RequestError */
   async request(method: string, path: string, options: RequestOptions = {}): Promise<Response> {
     try {
-      return await send(method, path, { ...options, token: this.#token })
+      return await send(method, this.#prefix + path, { ...options, token: this.#token })
     } catch (error) {
       if (error instanceof RequestError && error.status === UNAUTHORISED) {
         this.#onUnauthorised(error)
@@ -112,7 +116,7 @@ export class Api {
 
   /** Opens a WebSocket to a path of the dashboard's server. */
   openSocket(path: string): WebSocket {
-    const url = `${location.origin.replace(/^http/, 'ws')}${path}`
+    const url = `${location.origin.replace(/^http/, 'ws')}${this.#prefix}${path}`
     return Object.assign(new WebSocket(url, ['skein', this.#token]), { binaryType: 'arraybuffer' })
   }
 
@@ -167,7 +171,10 @@ export class Api {
   ): Promise<void> {
     let failure: RequestError | undefined
     try {
-      const { body } = await send('GET', `/api${path}`, { token: this.#token, signal })
+      const { body } = await send('GET', `${this.#prefix}/api${path}`, {
+        token: this.#token,
+        signal,
+      })
       await body?.pipeTo(new WritableStream({ write: (chunk) => handlers.onData(chunk) }), {
         signal,
       })

@@ -10,6 +10,10 @@ export interface Session {
   readonly Token: string
   readonly Role: 'read-only' | 'full'
   readonly User: string
+  /** The context that leads to the swarm, in `skein ui`. */
+  readonly Context?: string
+  /** Set if the server has several swarms. */
+  readonly Contexts?: readonly string[]
 }
 
 /** Exchanges a one-time key or a token for a session. @throws RequestError */

@@ -2,6 +2,7 @@
 import type { JSX } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { printableLine } from '../../../../base/printable.ts'
+import { useCommandHere } from '../dashboard-context.ts'
 import { Icon } from './icon.tsx'
 
 const CONFIRMATION_MS = 2_000
@@ -16,7 +17,7 @@ export function Command({ text }: { readonly text: string }): JSX.Element {
     return () => clearTimeout(timer)
   }, [isCopied])
   // Control characters must not reach a terminal through the clipboard.
-  const printable = printableLine(text)
+  const printable = printableLine(useCommandHere(text))
   const copy = (): void => {
     navigator.clipboard.writeText(printable).then(
       () => setIsCopied(true),

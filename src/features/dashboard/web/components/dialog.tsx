@@ -2,6 +2,7 @@
 import type { ComponentChildren, JSX } from 'preact'
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { messageOf } from '../api/api.ts'
+import { useDashboard } from '../dashboard-context.ts'
 import { Command } from './command.tsx'
 import { Notice } from './notices.tsx'
 
@@ -31,6 +32,7 @@ export function Dialog(props: DialogProps): JSX.Element {
   const { title, command, isDestructive = false, typeToConfirm = '', obstacle, onClose } = props
   const dialog = useRef<HTMLDialogElement>(null)
   const id = useId()
+  const { Context } = useDashboard().session
   const [typed, setTyped] = useState('')
   const [isBusy, setIsBusy] = useState(false)
   const [error, setError] = useState<string>()
@@ -57,7 +59,10 @@ export function Dialog(props: DialogProps): JSX.Element {
   return (
     <dialog ref={dialog} aria-labelledby={id} onClose={onClose}>
       <form onSubmit={(event) => void submit(event)}>
-        <h2 id={id}>{title}</h2>
+        <h2 id={id}>
+          {Context !== undefined && <span class="muted">In {Context}: </span>}
+          {title}
+        </h2>
         {props.children}
         {typeToConfirm !== '' && <Confirmation text={typeToConfirm} onInput={setTyped} />}
         {command && <EquivalentCommand text={command} />}

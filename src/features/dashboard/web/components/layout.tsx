@@ -19,9 +19,12 @@ interface PageProps {
 
 export function Page(props: PageProps): JSX.Element {
   const { title, parent, badges, subtitle, actions, children } = props
-  const node = useSelection(useDashboard().swarm.state, ({ source }) => source.Name)
+  const { swarm, session } = useDashboard()
+  const node = useSelection(swarm.state, ({ source }) => source.Name)
   useEffect(() => {
-    document.title = printableLine(`${title} · ${node} · Skein`)
+    // A narrow tab shows only the start of its title.
+    const start = session.Context === undefined ? '' : `${session.Context}: `
+    document.title = printableLine(`${start}${title} · ${node} · Skein`)
   }, [title, node])
   return (
     <div class="page">

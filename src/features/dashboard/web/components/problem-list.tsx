@@ -2,7 +2,7 @@
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import { isSiteProblem, type Problem } from '../../../../api/problems/problem.ts'
-import { useSwarm } from '../dashboard-context.ts'
+import { useCommandHere, useSwarm } from '../dashboard-context.ts'
 import { Link, pathOf } from '../router.tsx'
 import { adviceParts, problemHeadline } from '../swarm/problem-text.ts'
 import { sitePath } from '../swarm/sites.ts'
@@ -88,7 +88,7 @@ function ProblemItem({ problem, href }: ProblemItemProps): JSX.Element {
           {Advice !== '' && (
             <dd>
               {adviceParts(Advice).map((part, index) =>
-                index % 2 === 0 ? part : <AdvisedCommand text={part} />,
+                index % 2 === 0 ? part : <AdvisedCommand text={part} advice={Advice} />,
               )}
             </dd>
           )}
@@ -98,15 +98,19 @@ function ProblemItem({ problem, href }: ProblemItemProps): JSX.Element {
   )
 }
 
+interface AdvisedCommandProps {
+  readonly text: string
+  readonly advice: string
+}
+
 /** A command that only shows something also links to the view that shows the same. */
-function AdvisedCommand({ text }: { readonly text: string }): JSX.Element {
+function AdvisedCommand({ text, advice }: AdvisedCommandProps): JSX.Element {
+  const here = useCommandHere(text)
+  // Advice may be to run the command on a node, which does not have the user's contexts.
+  const code = <code>{/\b(?:on|there)\b/.test(advice) ? text : here}</code>
   const [, command, name] =
     /^skein (explain|logs|service ps)(?: --no-trunc)? ([\w.-]+)$/.exec(text) ?? []
-  if (name === undefined) return <code>{text}</code>
+  if (name === undefined) return code
   const query = command === 'service ps' ? '' : `?tab=${command}`
-  return (
-    <Link href={pathOf('services', name) + query}>
-      <code>{text}</code>
-    </Link>
-  )
+  return <Link href={pathOf('services', name) + query}>{code}</Link>
 }

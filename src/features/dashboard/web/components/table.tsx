@@ -9,6 +9,9 @@ import { Empty } from './notices.tsx'
 /** More rows are added on request, so that long lists render quickly. */
 const PAGE_ROWS = 100
 
+/** A longer word, such as a digest, may be broken so that its table fits. */
+const LONG_WORD = /\S{25}/
+
 export interface Column<T> {
   readonly title: string
   /** Used for sorting and filtering, and shown unless there is a `render` function. */
@@ -74,7 +77,9 @@ export function Table<T>(props: TableProps<T>): JSX.Element {
               <tr key={keyOf(row)}>
                 {columns.map(({ title, value, render = value, isNumeric }) => (
                   <td key={title} data-title={title} class={isNumeric ? 'numeric' : undefined}>
-                    <div>{render?.(row)}</div>
+                    <div class={value && !LONG_WORD.test(`${value(row)}`) ? 'words' : undefined}>
+                      {render?.(row)}
+                    </div>
                   </td>
                 ))}
               </tr>

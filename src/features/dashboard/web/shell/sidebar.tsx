@@ -55,6 +55,7 @@ export function Sidebar({ onSignOut }: { readonly onSignOut: () => void }): JSX.
           Menu
         </button>
       </div>
+      <SwarmName />
       <div class={isOpen ? 'sidebar-body open' : 'sidebar-body'}>
         <nav aria-label="Main">
           {GROUPS.map((entries) => (
@@ -73,6 +74,17 @@ export function Sidebar({ onSignOut }: { readonly onSignOut: () => void }): JSX.
         <Identity onSignOut={onSignOut} />
       </div>
     </header>
+  )
+}
+
+function SwarmName(): JSX.Element | null {
+  const { Context, Contexts } = useDashboard().session
+  if (Context === undefined) return null
+  return (
+    <div class="swarm-name">
+      <strong>{Context}</strong>
+      {Contexts && <a href="/">All swarms</a>}
+    </div>
   )
 }
 

@@ -18,7 +18,7 @@ export function evictionText(node: NodeSummary, swarm: Swarm): string {
     return State === 'ready' && Availability === 'active'
   })
   const fate = hasTarget
-    ? 'will move to other nodes if constraints and resources allow. Local volumes stay behind.'
+    ? 'will move to other nodes if constraints and resources allow. By default, volumes stay.'
     : 'will stop and stay pending, because no other node is ready and active.'
   const sentences = [
     moving > 0 && `${pluralise(moving, 'task')} ${fate}`,

@@ -8,7 +8,7 @@ import { Card } from '../../components/layout.tsx'
 import { Empty } from '../../components/notices.tsx'
 import { SiteHeading } from '../../components/site-heading.tsx'
 import { useSwarm } from '../../dashboard-context.ts'
-import { Link, followLink, pathOf, useQuery } from '../../router.tsx'
+import { Link, followLink, hrefOf, pathOf, useQuery } from '../../router.tsx'
 import { groupBySite } from '../../swarm/sites.ts'
 import { nodeLabel, roleText, slotKey } from '../../swarm/states.ts'
 import { boardColumns, isSameColumn, type BoardColumn, type Tile } from './board-model.ts'
@@ -184,7 +184,7 @@ function mark({ task, name, tone, text }: Tile): JSX.Element {
     <a
       key={task.ID}
       class={`mark ${tone}`}
-      href={pathOf('tasks', task.ID)}
+      href={hrefOf(pathOf('tasks', task.ID))}
       tabIndex={-1}
       title={`${name}: ${text}`}
       data-task={task.ID}

@@ -8,6 +8,7 @@ import { agoText } from '../../time-text.ts'
 import { stacksOf } from '../stacks/stacks.ts'
 import { recentActivity } from './activity.ts'
 import { boardColumns } from './board-model.ts'
+import { failoverSigns, recentFailovers } from './failovers.ts'
 import { healthSentence } from './health-sentence.ts'
 
 const HEARTBEAT = { Time: '2026-01-01T00:00:00Z', Freshness: { IsCurrent: true } }
@@ -227,4 +228,20 @@ test('ages are rounded down, and are never negative', (t) => {
 test('the tasks of an unreachable node are unknown', (t) => {
   const swarm = swarmWith({ nodes: [node('n1', { State: 'unknown' })], tasks: [task('a')] })
   t.deepEqual(board(swarm), ['n1: web.1 unknown'])
+})
+
+test('only a replica that was lost with its node counts as a failover', (t) => {
+  const old = { NodeID: 'n2', DesiredState: 'shutdown' }
+  const swarm = swarmWith({
+    nodes: [node('n1'), node('n2', { State: 'down' })],
+    tasks: [
+      task('lost', old),
+      task('replacement', { CreatedAt: at(5) }),
+      task('updated', { ...old, Slot: 2, State: 'shutdown' }),
+      task('update', { Slot: 2, CreatedAt: at(5) }),
+    ],
+  })
+  const texts = recentFailovers(swarm, []).map(({ subject, text }) => subject + text)
+  t.deepEqual(texts, ['node n2 was lost, so web.1 moved to n1'])
+  t.is(failoverSigns(swarm), '')
 })

@@ -12,7 +12,7 @@ import { needsAttention, taskLabel } from '../../swarm/states.ts'
 import type { SwarmState } from '../../swarm/swarm-state.ts'
 import { Board } from './board.tsx'
 import { healthSentence } from './health-sentence.ts'
-import { RecentEvents } from './recent-events.tsx'
+import { Failovers, RecentEvents } from './recent-events.tsx'
 import './overview.css'
 
 export function Overview(): JSX.Element {
@@ -30,7 +30,9 @@ export function Overview(): JSX.Element {
           <p class="health-sentence" role="status">
             {text}
           </p>
-          {swarm.nodes.size > 0 && <p class="muted">{totals(swarm).join(' · ')}</p>}
+          {swarm.nodes.size > 0 && (
+            <p class="muted">{totals(swarm).map(keepTogether).join(' · ')}</p>
+          )}
         </div>
       </div>
       {swarm.source.State === 'inactive' && !problems.some(isWaitingToJoin) ? (
@@ -40,11 +42,17 @@ export function Overview(): JSX.Element {
       ) : (
         <ProblemList problems={problems} />
       )}
+      <Failovers />
       {swarm.nodes.size > 0 && <Board />}
       <ProblemList label="Notes" problems={notes} />
       <RecentEvents />
     </Page>
   )
+}
+
+/** Prevents a line break after a number. */
+function keepTogether(text: string): string {
+  return text.replace(/(?<=^\d+) /, '\u00A0')
 }
 
 function totals(swarm: SwarmState): readonly string[] {

@@ -43,7 +43,7 @@ export function Replicas({ tasks }: { readonly tasks: readonly TaskSummary[] }):
     if (failed === undefined) return task.State === 'running' ? '' : reasonOf(task)
     return (
       <span class="muted">
-        An attempt ended <Ago time={failed.Timestamp} />: {failed.Err}
+        An attempt ended <Ago time={failed.Timestamp} />: {failed.Err?.replace(/^task: /, '')}
       </span>
     )
   }
