@@ -1,7 +1,12 @@
 /** Checks recovery with `--force-new-cluster` after most managers are permanently lost. */
 import test from 'ava'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
+import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+
+const SETTINGS =
+  '{{with .Swarm.Cluster.Spec}}{{.EncryptionConfig.AutoLockManagers}} ' +
+  '{{.Orchestration.TaskHistoryRetentionLimit}} {{.Raft.SnapshotInterval}}{{end}}'
 
 test.serial(
   'the last surviving manager recovers the swarm with all its services and nodes',
@@ -33,6 +38,19 @@ test.serial(
 
     const force = ['swarm', 'init', '--force-new-cluster']
     t.regex((await skein(worker, ...force)).stderr, /This node is not a swarm manager/)
+    const refused = {
+      'advertise-addr': '127.0.96.200',
+      'listen-addr': '127.0.96.200',
+      'default-addr-pool': '10.251.0.0/16',
+      'default-addr-pool-mask-length': '26',
+      'data-path-port': '5000',
+      managers: '3',
+      autolock: 'false',
+    }
+    for (const [flag, value] of Object.entries(refused)) {
+      const { code, stderr } = await skein(first, ...force, `--${flag}=${value}`)
+      t.true(code === 1 && stderr.includes(`--${flag}`), stderr)
+    }
     t.regex(
       await skeinOk(first, ...force),
       /Swarm initialized: current node \(\w+\) is now a manager/,
@@ -60,9 +78,23 @@ test.serial(
       )
     })
 
-    await skeinOk(first, 'swarm', 'update', '--autolock')
+    await skeinOk(first, 'swarm', 'update', '--snapshot-interval', '777')
     await returning.kill('SIGKILL')
-    await skeinOk(first, ...force)
+    const options = ['--autolock', '--task-history-limit=0', '--availability=pause']
+    const [key = 'no key'] = /SWMKEY-\S+/.exec(await skeinOk(first, ...force, ...options)) ?? []
+    const state = async (): Promise<string[]> => [
+      await skeinOk(first, 'info', '--format', SETTINGS),
+      await skeinOk(first, 'node', 'inspect', 'self', '--format', '{{.Spec.Availability}}'),
+      await skeinOk(first, 'swarm', 'unlock-key', '--quiet'),
+    ]
+    t.deepEqual(await state(), ['true 0 777', 'pause', key])
+    const address = await skeinOk(first, 'node', 'inspect', 'self', '-f', '{{.ManagerStatus.Addr}}')
+    // The docker CLI sends zero values for the settings that the user leaves out.
+    const forced = await docker(first, ...force, '--advertise-addr', address)
+    t.is(forced.code, 0, forced.stderr)
+    t.deepEqual(await state(), ['true 0 777', 'pause', key])
+    await skeinOk(first, ...force, '--availability=active')
+    t.deepEqual(await state(), ['true 0 777', 'active', key])
     t.regex(
       await skeinOk(first, 'service', 'ls'),
       /web +global/,

@@ -25,6 +25,7 @@ export const TIMEOUT_FLAG: Flag = {
   name: 'timeout',
   kind: 'duration',
   help: 'Stop waiting if no task starts for this long (0 to wait forever) (default 5m)',
+  unusedWith: ['detach', 'cancel'],
 }
 
 export const DEPLOY_TIMEOUT_FLAG: Flag = {
@@ -32,6 +33,8 @@ export const DEPLOY_TIMEOUT_FLAG: Flag = {
   help:
     'Fail if no task starts, or a dependency is not ready, for this long ' +
     '(0 to wait forever) (default 5m)',
+  // The swarm applies it to a detached deployment too.
+  unusedWith: [],
 }
 
 /** Returns the value of `--timeout` in milliseconds. */

@@ -4,7 +4,12 @@
  */
 import { errorText, isSwarmError } from '../base/errors.ts'
 import type { Arguments } from './parser/arguments.ts'
-import { NO_COLOUR_FLAG, checkArgumentCount, parseArguments } from './parser/parse-arguments.ts'
+import {
+  NO_COLOUR_FLAG,
+  checkArgumentCount,
+  parseArguments,
+  unusedFlagWarnings,
+} from './parser/parse-arguments.ts'
 import { supportsColour } from './output/colours.ts'
 import { CommandError, type Command, type Console } from './parser/command.ts'
 import { COMMANDS, GROUPS, groupNamed } from './commands.ts'
@@ -143,6 +148,7 @@ async function runCommand(
       return 0
     }
     checkArgumentCount(command, path, parsed)
+    for (const text of unusedFlagWarnings(command, parsed)) console.writeError(`WARNING: ${text}\n`)
     const hostChoice = { host: globals.text('host'), context: globals.text('context') }
     const isColourDisabled = globals.flag('no-color') || parsed.flag('no-color')
     const hasColours = !isColourDisabled && supportsColour(environment, console.isTerminal)

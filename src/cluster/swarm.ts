@@ -164,7 +164,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
 
   init(request: InitRequest, requester?: Requester): Promise<string> {
     if (request.forceNewCluster && this.#state.type !== 'inactive') {
-      return this.#resumption.suspendFor(() => this.#forceNewCluster(requester))
+      return this.#resumption.suspendFor(() => this.#forceNewCluster(requester, request))
     }
     return this.#withoutAutoJoin(() =>
       this.#initOrJoin(request, (start) => initCluster(start, request, requester)),
@@ -255,12 +255,13 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   }
 
   /** Restarts the membership with this node as the only manager. Containers keep running. */
-  async #forceNewCluster(requester: Requester | undefined): Promise<string> {
+  async #forceNewCluster(requester?: Requester, request?: AddressOptions): Promise<string> {
     const forcing = await import('./join/force-new-cluster.ts')
     const { raftStores } = await import('./raft-stores.ts')
     const member = this.#manager()
     const { nodeId } = member
     forcing.assertCanForceNewCluster(member)
+    if (request && this.addresses) forcing.assertSameAddresses(request, this.addresses)
     const failure = new SwarmError('UNAVAILABLE', 'swarm: this manager is forcing a new cluster')
     this.#state = { type: 'error', nodeId, failure, stalled: this.#active }
     await member.close({ transfer: false })

@@ -21,6 +21,9 @@ export interface SwarmJson extends ClusterJson {
 /** Docker's default VXLAN port for overlay networks. */
 export const DATA_PATH_PORT = 4789
 
+/** Docker's default subnet size, used when the user does not specify one. */
+export const DEFAULT_SUBNET_SIZE = 24
+
 /** Docker's default validity period of a node certificate: 90 days. */
 export const CERTIFICATE_EXPIRY_NS = 7_776_000_000_000_000
 

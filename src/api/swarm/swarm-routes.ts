@@ -7,7 +7,9 @@ import { assertSpecSize } from '../../control/model/entry-size.ts'
 import { assertValidPools } from '../../control/allocator/network-range.ts'
 import { features, requiredFormat } from '../../store/features.ts'
 import { changesBackups } from '../../store/specs/backup-labels.ts'
-import { DATA_PATH_PORT, swarmJson, withDefaults } from './swarm-json.ts'
+import { versionOfSpec } from '../../store/specs/spec-version.ts'
+import type { Cluster } from '../../store/tables/cluster.ts'
+import { DATA_PATH_PORT, DEFAULT_SUBNET_SIZE, swarmJson, withDefaults } from './swarm-json.ts'
 import { requireManager, requireWriter, type ManagerComponents } from '../access/manager.ts'
 import type { InitRequest } from '../../cluster/interfaces.ts'
 import { empty, json, errorJson, type Reply } from '../../http/reply.ts'
@@ -30,9 +32,6 @@ import { decode } from '../../http/decode.ts'
  * Skein treats this value as "use the daemon's own listen address".
  */
 const DOCKER_DEFAULT_LISTEN_ADDRESS = '0.0.0.0:2377'
-
-/** Docker's default subnet size, used when the user does not specify one. */
-const DEFAULT_SUBNET_SIZE = 24
 
 export function swarmRoutes(components: ManagerComponents): readonly Route[] {
   return [
@@ -66,11 +65,13 @@ export function swarmRoutes(components: ManagerComponents): readonly Route[] {
 }
 
 async function inspect(components: ManagerComponents): Promise<Reply> {
-  const { store } = requireManager(components)
-  const cluster = store.cluster()
-  if (cluster === undefined)
-    throw new SwarmError('NO_LEADER', 'cluster: this manager is still catching up; try again')
-  return json(swarmJson(cluster, await components.swarm.management.joinTokens()))
+  return json(swarmJson(requireCluster(components), await components.swarm.management.joinTokens()))
+}
+
+function requireCluster(components: ManagerComponents): Cluster {
+  const cluster = requireManager(components).store.cluster()
+  if (cluster !== undefined) return cluster
+  throw new SwarmError('NO_LEADER', 'cluster: this manager is still catching up; try again')
 }
 
 /** Docker's clients do not know these settings and leave them out, which must not reset them. */
@@ -85,18 +86,44 @@ async function init(components: ManagerComponents, request: ApiRequest): Promise
   const body = decode(initBody, await jsonBody(request))
   assertDataPath(body)
   assertBuiltInCa(body.Spec ?? {}, {})
-  const setting = SKEIN_SETTINGS.find(({ name }) => body.Spec?.[name] !== undefined)
-  if (body.ForceNewCluster && setting !== undefined) {
-    const problem = '--force-new-cluster keeps the settings of the swarm'
-    throw invalidArgument(`${problem}; run skein swarm update ${setting.flag} later`)
-  }
   const options = initRequest(body)
   assertValidPools(options.addressPools, options.subnetSize)
   assertSpecSize('swarm', body.Spec ?? {})
+  if (body.ForceNewCluster && components.swarm.status().state !== 'inactive')
+    return json(await forceNewCluster(components, request, body))
   const nodeId = await components.swarm.init(options, request.requester)
   if (isAutolockEnabled(options.spec))
     await components.swarm.management.newUnlockKey(request.requester)
   return json(nodeId)
+}
+
+/** Forces a new cluster, and then applies the settings that the request contains. */
+async function forceNewCluster(
+  components: ManagerComponents,
+  request: ApiRequest,
+  body: InitBody,
+): Promise<string> {
+  const forced = await import('./forced-cluster.ts')
+  // These may need a newer format, which cannot be checked without a quorum.
+  const setting = SKEIN_SETTINGS.find(({ name }) => body.Spec?.[name] !== undefined)
+  if (setting !== undefined) {
+    const problem = `${setting.flag} cannot be used with --force-new-cluster`
+    throw invalidArgument(`${problem}; set it afterwards with "skein swarm update"`)
+  }
+  forced.assertSameNetwork(body, components.context()?.store.cluster())
+  const nodeId = await components.swarm.init(initRequest(body), request.requester)
+  try {
+    const cluster = requireCluster(components)
+    const requested = forced.mergedSpec(cluster.spec, body)
+    if (requested !== undefined)
+      await applySpec(components, request, { requested, version: versionOfSpec(cluster) })
+    await forced.applyAvailability(components, request, { nodeId, body })
+  } catch (error) {
+    if (!isSwarmError(error)) throw error
+    const problem = 'swarm: the new cluster was forced, but not all options were applied'
+    throw new SwarmError(error.code, `${problem}: ${error.message}`, { cause: error })
+  }
+  return nodeId
 }
 
 /** The range of data path ports that Docker accepts. */
@@ -172,12 +199,27 @@ async function leave(components: ManagerComponents, request: ApiRequest): Promis
 }
 
 async function update(components: ManagerComponents, request: ApiRequest): Promise<Reply> {
-  const { store } = requireManager(components)
+  requireManager(components)
   const version = versionParameter(request, 'swarm')
   const requested = withDefaults(decode(clusterSpec, await jsonBody(request)))
-  const cluster = store.cluster()
-  if (cluster === undefined)
-    throw new SwarmError('NO_LEADER', 'cluster: this manager is still catching up; try again')
+  const Warnings = await applySpec(components, request, { requested, version })
+  const rotate = {
+    worker: flag(request, 'rotateWorkerToken'),
+    manager: flag(request, 'rotateManagerToken'),
+  }
+  if (rotate.worker || rotate.manager)
+    await components.swarm.management.rotateJoinTokens(rotate, request.requester)
+  return Warnings.length > 0 ? json({ Warnings }) : empty()
+}
+
+/** Stores the settings, and replaces the keys that depend on them. Resolves to warnings. */
+async function applySpec(
+  components: ManagerComponents,
+  request: ApiRequest,
+  { requested, version }: { readonly requested: ClusterSpec; readonly version: number },
+): Promise<readonly string[]> {
+  const { store } = requireManager(components)
+  const cluster = requireCluster(components)
   const spec = { ...requested }
   const enabled = SKEIN_SETTINGS.filter(({ name }) => requested[name] ?? cluster.spec[name])
   for (const { name } of SKEIN_SETTINGS) delete spec[name]
@@ -208,13 +250,7 @@ async function update(components: ManagerComponents, request: ApiRequest): Promi
   ) {
     await components.swarm.management.newUnlockKey(request.requester)
   }
-  const rotate = {
-    worker: flag(request, 'rotateWorkerToken'),
-    manager: flag(request, 'rotateManagerToken'),
-  }
-  if (rotate.worker || rotate.manager)
-    await components.swarm.management.rotateJoinTokens(rotate, request.requester)
-  return Warnings.length > 0 ? json({ Warnings }) : empty()
+  return Warnings
 }
 
 /**

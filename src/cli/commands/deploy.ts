@@ -44,7 +44,10 @@ const FLAGS: readonly Flag[] = [
     help: "Send a writable folder's edits, or overwrite one file, and restart its services",
   },
   { name: 'sign', kind: 'boolean', help: 'Sign the images that are new, as skein trust sign does' },
-  ...SIGNING_FLAGS.filter(({ name }) => name !== 'expires'),
+  ...SIGNING_FLAGS.filter(({ name }) => name !== 'expires').map((flag) => ({
+    ...flag,
+    needs: ['sign'],
+  })),
 ]
 
 export const deploy: Command = withDryRun({

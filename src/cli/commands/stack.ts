@@ -74,7 +74,7 @@ export const deploy: Command = withDryRun({
       kind: 'boolean',
       help: 'Build the images of the services that have a "build" section before deploying',
     },
-    builderFlag('node'),
+    { ...builderFlag('node'), needs: ['build'] },
     ...DEPLOY_FLAGS,
     {
       ...DETACH_FLAG,

@@ -44,6 +44,10 @@ export async function printRows(
 ): Promise<void> {
   const { columns, args, identifier, extraFields = [] } = listing
   const format = args.text('format')?.trim() ?? ''
+  if (args.flag('quiet') && (format === 'json' || format.includes('{{'))) {
+    const [unused, used] = format === 'json' ? ['format', 'quiet'] : ['quiet', 'format']
+    console.writeError(`WARNING: --${unused} has no effect with --${used}\n`)
+  }
   if (format.includes('{{')) {
     const fullRows = rows.map((row, index) => ({ ...row, ...extraFields[index] }))
     writeTemplateResult(console, format, await templateText(format, fullRows, columns))

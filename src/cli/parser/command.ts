@@ -19,6 +19,10 @@ export interface Flag {
   /** Placeholder for the value in the help text. Defaults to the name of the kind. */
   readonly value?: string
   readonly help: string
+  /** This flag has an effect only with one of these. Without them, it gets a warning. */
+  readonly needs?: readonly string[]
+  /** This flag has no effect with any of these, and gets a warning. */
+  readonly unusedWith?: readonly string[]
 }
 
 /**
@@ -174,4 +178,10 @@ export const NO_TRUNC_FLAG: Flag = {
 
 export function usageError(message: string): CommandError {
   return new CommandError(message, { exitCode: EXIT_INVALID_FLAG, showUsage: true })
+}
+
+/** Refuses flags that would otherwise be ignored. @throws CommandError */
+export function rejectFlags(args: Arguments, names: readonly string[], problem: string): void {
+  const name = names.find((candidate) => args.has(candidate))
+  if (name !== undefined) throw new CommandError(`--${name} ${problem}`, { showUsage: true })
 }

@@ -78,6 +78,20 @@ export function checkArgumentCount(
   throw new CommandError(`skein: '${path}' ${problem}`, { showUsage: true })
 }
 
+/** Returns a warning for each flag that has no effect in combination with the others. */
+export function unusedFlagWarnings({ flags }: Command, args: Arguments): string[] {
+  const given = flags.filter(({ name, kind }) =>
+    kind === 'boolean' ? args.flag(name) : args.has(name),
+  )
+  const isGiven = (other: string): boolean => given.some(({ name }) => name === other)
+  return given.flatMap(({ name, needs, unusedWith = [] }) => {
+    const other = unusedWith.find(isGiven)
+    if (other !== undefined) return `--${name} has no effect with --${other}`
+    if (needs === undefined || needs.some(isGiven)) return []
+    return `--${name} has no effect without --${needs.join(' or --')}`
+  })
+}
+
 interface OptionToken {
   readonly kind: 'option'
   readonly index: number

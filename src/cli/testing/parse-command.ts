@@ -3,7 +3,11 @@ import { COMMANDS, groupNamed } from '../commands.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { findEntry } from '../parser/entry.ts'
 import { HELP_TOPICS } from '../parser/help-topics.ts'
-import { checkArgumentCount, parseArguments } from '../parser/parse-arguments.ts'
+import {
+  checkArgumentCount,
+  parseArguments,
+  unusedFlagWarnings,
+} from '../parser/parse-arguments.ts'
 import { PROGRAM } from '../run.ts'
 
 /**
@@ -35,6 +39,8 @@ export async function parseCommand(
   const command = await entry.load()
   const args = parseArguments(command, rest.slice(isNested ? 1 : 0))
   if (hasAllArguments(args, extent)) checkArgumentCount(command, `skein ${path}`, args)
+  const [unused] = extent === 'whole' ? unusedFlagWarnings(command, args) : []
+  if (unused !== undefined) throw new Error(unused)
   return path
 }
 

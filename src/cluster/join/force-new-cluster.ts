@@ -9,17 +9,21 @@
  */
 import type { Requester } from '../../identity/requester.ts'
 import { wallTimeText, type Clock } from '../../base/clock.ts'
-import { isSwarmError, preconditionError, SwarmError } from '../../base/errors.ts'
+import { invalidArgument, isSwarmError, preconditionError, SwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import type { Random } from '../../base/random.ts'
+import { formatHostPort } from '../../mesh/addresses.ts'
 import { forkCluster, type Stores } from '../../raft/index.ts'
 import { withRole } from '../../store/demotion.ts'
 import { formatOf } from '../../store/format.ts'
 import { StoreStateMachine } from '../../store/state-machine.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
+import type { NodeAddresses } from '../discovery/advertise.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
+import type { AddressOptions } from '../membership-file.ts'
 import { votersOf, type VotingMember } from '../roles/votes.ts'
+import { addressesFor } from './start.ts'
 
 interface Components {
   /** The replica on disk. It must not be open in a running member. */
@@ -36,6 +40,24 @@ export function assertCanForceNewCluster(
   if (votersOf(member).includes(nodeId) && keys.dataKey(store) !== undefined) return
   throw preconditionError(
     "swarm init: this node's promotion is not complete; force a new cluster on another manager",
+  )
+}
+
+/** The other nodes look for this manager where it was. @throws INVALID_ARGUMENT */
+export function assertSameAddresses(request: AddressOptions, current: NodeAddresses): void {
+  const listenAddress = formatHostPort(current.listen)
+  const advertiseAddress = formatHostPort(current.advertised)
+  if (request.listenAddress === '' && request.advertiseAddress === '') return
+  const requested = addressesFor(request, { listenAddress, advertiseAddress })
+  const fields = [
+    ['--listen-addr', formatHostPort(requested.listen), listenAddress],
+    ['--advertise-addr', formatHostPort(requested.advertised), advertiseAddress],
+  ]
+  const [flag, wanted, actual] = fields.find(([, a, b]) => a !== b) ?? []
+  if (flag === undefined) return
+  throw invalidArgument(
+    `--force-new-cluster keeps this node's address, ${actual}; ` +
+      `omit ${flag}, or first restart the daemon with ${flag} ${wanted}`,
   )
 }
 

@@ -30,7 +30,7 @@ export const start: Command = {
       kind: 'boolean',
       help: 'Attach STDOUT and STDERR, and forward signals',
     },
-    DETACH_KEYS_FLAG,
+    { ...DETACH_KEYS_FLAG, needs: ['attach', 'interactive'] },
     { name: 'interactive', short: 'i', kind: 'boolean', help: 'Also attach STDIN' },
   ],
   run(context, args) {
@@ -54,7 +54,13 @@ function stopCommand(action: 'stop' | 'restart', short: string): Command {
     minimum: 1,
     flags: [
       SIGNAL_FLAG,
-      { name: 'time', kind: 'string', value: 'int', help: 'Same as --timeout' },
+      {
+        name: 'time',
+        kind: 'string',
+        value: 'int',
+        help: 'Same as --timeout',
+        unusedWith: ['timeout'],
+      },
       {
         name: 'timeout',
         short: 't',

@@ -1,5 +1,11 @@
 /** `skein swarm update | unlock | unlock-key` */
-import { CommandError, type Command, type CommandContext, type Flag } from '../../parser/command.ts'
+import {
+  CommandError,
+  rejectFlags,
+  type Command,
+  type CommandContext,
+  type Flag,
+} from '../../parser/command.ts'
 import type { ClusterSpec } from '../../../store/specs/cluster-spec.ts'
 import { readKey } from '../../client/prompt.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
@@ -155,6 +161,8 @@ function applyBackupFlags(
   const changed = Object.entries(STATE_BACKUP_FLAGS).filter(([, flag]) => args.has(flag))
   if (changed.length === 0) return {}
   const isOff = args.text('backup-schedule') === 'off'
+  const settings = changed.map(([, flag]) => flag).filter((flag) => flag !== 'backup-schedule')
+  if (isOff) rejectFlags(args, settings, 'cannot be used with --backup-schedule off')
   const entries = [
     ...Object.entries(current),
     ...changed.map(([label, flag]) => [label, args.text(flag) ?? ''] as const),

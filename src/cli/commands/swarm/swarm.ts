@@ -2,8 +2,15 @@
 import { setInterval as every } from 'node:timers/promises'
 import { printableLine } from '../../../base/printable.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import { CommandError, type Command, type CommandContext, type Flag } from '../../parser/command.ts'
+import {
+  CommandError,
+  rejectFlags,
+  type Command,
+  type CommandContext,
+  type Flag,
+} from '../../parser/command.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
+import { updateNode } from '../../../client/node-changes.ts'
 import { SETTING_FLAGS, applySettingFlags } from './swarm-settings.ts'
 import { unlockKeyText, fetchUnlockKey } from './swarm-lock.ts'
 import { joinInstructions } from './join-token.ts'
@@ -27,7 +34,7 @@ const ADDRESS_FLAGS: readonly Flag[] = [
   {
     name: 'data-path-addr',
     kind: 'string',
-    help: 'Ignored, for Docker compatibility (container traffic uses the advertised address)',
+    help: 'Must be the advertised address, which container traffic always uses',
   },
   {
     name: 'availability',
@@ -80,11 +87,14 @@ export const init: Command = {
   ],
   async run(context, args) {
     const { client, console } = context
+    const isForced = args.flag('force-new-cluster')
+    if (isForced && !args.flag('autolock'))
+      rejectFlags(args, ['autolock'], 'cannot be turned off by --force-new-cluster')
     const nodeId = await client.call('POST', '/swarm/init', {
       body: {
         ...addressFields(args),
         AutoLockManagers: args.flag('autolock'),
-        ForceNewCluster: args.flag('force-new-cluster'),
+        ForceNewCluster: isForced,
         DefaultAddrPool: args.list('default-addr-pool'),
         SubnetSize: args.number('default-addr-pool-mask-length', 'uint') ?? 0,
         DataPathPort: args.number('data-path-port', 'uint') ?? 0,
@@ -93,6 +103,12 @@ export const init: Command = {
     })
     const api = new SwarmApi(client)
     const [swarm, node] = await Promise.all([api.swarm(), api.node(String(nodeId))])
+    // A forced cluster ignores "active" from this client, whose older releases send it by default.
+    if (
+      args.text('availability')?.toLowerCase() === 'active' &&
+      node.Spec.Availability !== 'active'
+    )
+      await updateNode(api, node.ID, { availability: 'active' })
     const address = node.ManagerStatus?.Addr ?? node.Status.Addr
     console.write(
       `Swarm initialized: current node (${node.ID}) is now a manager.\n\n` +
@@ -100,8 +116,13 @@ export const init: Command = {
         "To add a manager to this swarm, run 'skein swarm join-token manager' " +
         'and follow the instructions.\n\n',
     )
-    if (args.flag('autolock')) console.write(unlockKeyText(await fetchUnlockKey(context)))
-    if (args.flag('force-new-cluster')) printQuorumWarning(context, quorumWarning([node]))
+    if (isForced) printQuorumWarning(context, quorumWarning([node]))
+    if (!args.flag('autolock')) return 0
+    const key = await fetchUnlockKey(context)
+    // Daemons up to 0.4.0 ignore autolock when they force a new cluster.
+    if (key === '')
+      throw new CommandError('autolock is still off; run: skein swarm update --autolock')
+    console.write(unlockKeyText(key))
     return 0
   },
 }
@@ -205,7 +226,13 @@ export const ca: Command = {
       help: 'Rotate the root key, all certificates and the join tokens',
     },
     { name: 'detach', short: 'd', kind: 'boolean', help: 'Ignored, for Docker compatibility' },
-    { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress output when rotating' },
+    {
+      name: 'quiet',
+      short: 'q',
+      kind: 'boolean',
+      help: 'Suppress output when rotating',
+      needs: ['rotate'],
+    },
   ],
   async run({ client, console }, args) {
     const api = new SwarmApi(client)
@@ -228,6 +255,6 @@ function addressFields(args: Arguments): object {
     ListenAddr: args.text('listen-addr') ?? '',
     AdvertiseAddr: args.text('advertise-addr') ?? '',
     DataPathAddr: args.text('data-path-addr') ?? '',
-    Availability: args.text('availability') ?? 'active',
+    Availability: args.text('availability') ?? '',
   }
 }

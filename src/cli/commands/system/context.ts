@@ -1,6 +1,12 @@
 /** `skein context` manages named daemon addresses. */
 import { CommandError, FORMAT_FLAG, OBJECT_FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
-import { usageError, type Command, type CommandContext, type Flag } from '../../parser/command.ts'
+import {
+  usageError,
+  rejectFlags,
+  type Command,
+  type CommandContext,
+  type Flag,
+} from '../../parser/command.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import type { HostContext } from '../../client/contexts.ts'
 import { ContextHosts } from '../../client/failover/context-hosts.ts'
@@ -86,6 +92,7 @@ export const update: Command = {
 
 /** @throws CommandError */
 function givenHosts(args: Arguments): Pick<HostContext, 'host' | 'fallbacks'> | undefined {
+  if (args.has('host')) rejectFlags(args, ['docker'], 'cannot be used with --host')
   const docker = /^host=(.+)$/.exec(args.text('docker') ?? '')?.slice(1) ?? []
   const addresses = (args.has('host') ? args.list('host') : docker)
     .flatMap((text) => text.trim().split(/[\s,]+(?=ssh:|unix:)/))

@@ -4,7 +4,7 @@ import { requireLinux } from '../../../host/requirements/linux.ts'
 import { OPTION_FLAGS, daemonOptions } from '../../daemon.ts'
 import { settingFindings } from '../../setting-warnings.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import { CommandError, OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
+import { CommandError, OBJECT_FORMAT_FLAG, rejectFlags } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import type { Finding } from '../../../setup/doctor/doctor.ts'
 import type { RunningDaemon } from '../../../setup/doctor/network-checks.ts'
@@ -46,6 +46,11 @@ export const doctor: Command = {
     const { environment } = context
     const [node] = args.positionals
     if (node !== undefined) {
+      rejectFlags(
+        args,
+        ['data-dir', 'listen-addr'],
+        'is for this machine, not for a link to a node',
+      )
       return printFindings(context, args, await checkLink(context, node))
     }
     requireLinux('skein doctor', 'To check a node, run: ssh USER@HOST skein doctor')

@@ -40,7 +40,7 @@ export const inspect: Command = {
       value: 'path',
       help: 'Exit with 1 unless the signature is valid under this root.json',
     },
-    DIRECTORY_FLAG,
+    { ...DIRECTORY_FLAG, unusedWith: ['root'] },
   ],
   async run(context, args) {
     const bundle = await openBundle(args.positionals[0] ?? '')

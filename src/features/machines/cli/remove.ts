@@ -58,7 +58,12 @@ export const remove: Command = {
       kind: 'boolean',
       help: "Do not wait for the node's tasks and volumes to move",
     },
-    { name: 'timeout', kind: 'duration', help: 'How long to wait for them (default 10m)' },
+    {
+      name: 'timeout',
+      kind: 'duration',
+      help: 'How long to wait for them (default 10m)',
+      unusedWith: ['gone', 'force'],
+    },
     { name: 'yes', short: 'y', kind: 'boolean', help: 'Do not ask for confirmation' },
   ],
   async run(context, args) {

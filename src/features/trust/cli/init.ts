@@ -5,7 +5,12 @@ import { generateKey } from '../../../trust/tuf/keys.ts'
 import { extendRoots } from '../../../trust/tuf/root-chain.ts'
 import { signRoot } from '../../../trust/tuf/signing.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
-import { CommandError, type Command, type CommandContext } from '../../../cli/parser/command.ts'
+import {
+  CommandError,
+  rejectFlags,
+  type Command,
+  type CommandContext,
+} from '../../../cli/parser/command.ts'
 import {
   DIRECTORY_FLAG,
   ENCRYPT_FLAG,
@@ -119,9 +124,4 @@ async function adoptRoot(context: CommandContext, args: Arguments, path: string)
   extendRoots(remote.roots, known)
   await publisher.directory.save({ ...local, roots: known })
   context.console.write(`The swarm uses this root, which is now in ${publisher.directory.path}.\n`)
-}
-
-function rejectFlags(args: Arguments, names: readonly string[], problem: string): void {
-  const name = names.find((candidate) => args.has(candidate))
-  if (name !== undefined) throw new CommandError(`--${name} ${problem}`, { showUsage: true })
 }

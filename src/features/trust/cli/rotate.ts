@@ -7,7 +7,7 @@ import { extendRoots } from '../../../trust/tuf/root-chain.ts'
 import { describeRoot, signRoot } from '../../../trust/tuf/signing.ts'
 import type { ListedKey, RootDefinition } from '../../../trust/tuf/signing.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
-import { CommandError, invalidFlag } from '../../../cli/parser/command.ts'
+import { CommandError, invalidFlag, rejectFlags } from '../../../cli/parser/command.ts'
 import type { Command, CommandContext } from '../../../cli/parser/command.ts'
 import { ORPHANED_FLAG, SIGNING_FLAGS } from '../../../cli/signing/flags.ts'
 import type { KeyRing } from '../../../cli/signing/key-ring.ts'
@@ -60,6 +60,8 @@ async function rotateRoot(context: CommandContext, args: Arguments): Promise<voi
   const threshold = keepsThreshold ? current.threshold : chooseThreshold(args, rootKeys.length)
   const expiresMs = rootExpiry(context, args, current.expiresMs)
   const { signers, key } = await chooseSigners(args, keys, current)
+  if (key === undefined && newRootKeys === undefined)
+    rejectFlags(args, ['encrypt'], 'protects only new keys; add --new-signer or --new-root-keys')
   const needed = Math.max(current.threshold, newRootKeys === undefined ? threshold : 0)
   const holders = await unlockRootKeys(keys, current, needed)
   const next = { version: current.version + 1, expiresMs, rootKeys, threshold, signers }
