@@ -31,6 +31,19 @@ export function findClosestLabel(label: string, validLabels: Iterable<string>): 
   return found === undefined ? undefined : `${prefix}${found}`
 }
 
+/**
+ * Warns if a name is new, and differs only in case or spacing from one that is in use.
+ * @param kind what the name stands for, such as `secret`
+ */
+export function lookalikeWarnings(kind: string, name: string, names: readonly string[]): string[] {
+  const fold = (text: string): string => text.toLowerCase().replaceAll(/\s/g, '')
+  const folded = fold(name)
+  const other = names.includes(name) ? undefined : names.find((each) => fold(each) === folded)
+  if (other === undefined) return []
+  const [given, known] = [JSON.stringify(name), JSON.stringify(other)]
+  return [`${kind} ${given} differs from ${known} only in case or spacing; did you mean ${known}?`]
+}
+
 /** Edit distance, counting insertions, deletions, substitutions and swaps of adjacent letters. */
 function editDistance(source: string, target: string): number {
   const rows: number[][] = [Array.from({ length: target.length + 1 }, (_, column) => column)]

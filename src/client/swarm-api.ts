@@ -185,7 +185,7 @@ export class SwarmApi {
     return this.#get(`/networks/${encodeURIComponent(reference)}`, query)
   }
 
-  createNetwork(spec: NetworkSpec): Promise<{ readonly Id: string }> {
+  createNetwork(spec: NetworkSpec): Promise<{ readonly Id: string; readonly Warning?: string }> {
     return castResponse(this.client.call('POST', '/networks/create', { body: spec }))
   }
 

@@ -167,9 +167,11 @@ export class Executor {
       case 'prune-network':
         this.#context.print(`Removing network ${step.spec.Name}, whose settings have changed`)
         return await this.#context.client.call('DELETE', `/networks/${step.id}`)
-      case 'network':
+      case 'network': {
         this.#context.print(`Creating network ${step.spec.Name}`)
-        return await this.#api.createNetwork(step.spec)
+        const { Warning } = await this.#api.createNetwork(step.spec)
+        return this.#warn(Warning ? [Warning] : [])
+      }
       case 'secrets':
       case 'configs':
         return this.#plan.ids[step.type].set(step.spec.Name, await this.#deployFile(step))
@@ -195,7 +197,9 @@ export class Executor {
     const { Rotate: rotate } = this.#plan.desired
     if (current === undefined) {
       this.#context.print(`Creating ${kind.slice(0, -1)} ${spec.Name}`)
-      return (await this.#api.createSecretOrConfig(kind, spec)).ID
+      const created = await this.#api.createSecretOrConfig(kind, spec)
+      this.#warn(created.Warnings)
+      return created.ID
     }
     if (rotate !== undefined) {
       const { ID: id, Warnings } = await this.#api.deploySecretOrConfig(kind, current, spec, rotate)

@@ -1,5 +1,6 @@
 /** The `/networks*` routes. */
 import { createHash } from 'node:crypto'
+import { lookalikeWarnings } from '../../base/suggestions.ts'
 import { isSwarmError, preconditionError, invalidArgument, SwarmError } from '../../base/errors.ts'
 import { isSwarmEndpoint } from '../../network/local/local-network.ts'
 import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../../base/identifiers.ts'
@@ -138,16 +139,22 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
   const hints = { isDriverNull: hasNullDriver(body), isInSwarm: state !== 'inactive' }
   const local = mayBeNodeLocal(spec, hints) ? localNetworks : undefined
   const isUnscoped = controlAvailable && failure === undefined && isUsableByServices(spec)
+  const names = [
+    ...(localNetworks?.list() ?? []).map(({ name }) => name),
+    ...(components.context()?.store.list('networks') ?? []).map((network) => network.spec.Name),
+  ]
+  const warnings = lookalikeWarnings('network', spec.Name, names)
   if (local !== undefined && (!isUnscoped || local.find(spec.Name)?.name === spec.Name)) {
-    const hasIpamOptions = Object.keys(spec.IPAM?.Options ?? {}).length > 0
-    const Warning = hasIpamOptions ? `network ${spec.Name}: IPAM options have no effect` : ''
+    if (Object.keys(spec.IPAM?.Options ?? {}).length > 0)
+      warnings.push(`network ${spec.Name}: IPAM options have no effect`)
+    const Warning = warnings.join('\n')
     return json({ Id: await createLocal(local, spec, components), Warning }, 201)
   }
   const { store, propose } = requireWriter(components, request)
   const { id, actions } = createNetworkActions(store, spec, request.requestId)
   try {
     await propose(actions)
-    return json({ Id: id, Warning: '' }, 201)
+    return json({ Id: id, Warning: warnings.join('\n') }, 201)
   } catch (error) {
     const isLeaderless = isSwarmError(error, 'NO_LEADER', 'TIMED_OUT')
     if (local === undefined || !isLeaderless) throw error

@@ -1,4 +1,5 @@
 /** `/secrets*` and `/configs*`, which share the same handlers. */
+import { lookalikeWarnings } from '../../base/suggestions.ts'
 import { at } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
@@ -108,8 +109,12 @@ class SecretOrConfigHandlers {
     const id = identifierFrom(nounOf(table), request.requestId)
     const [existing] = mayRotate ? store.find(table, 'name', spec.Name) : []
     if (existing === undefined) {
+      const names = store.list(table).map((file) => file.spec.Name)
       await propose(createFile(store, table, { id, spec, content }))
-      const Warnings = table === 'secrets' ? repositoryWarnings(spec.Name, content) : []
+      const Warnings = [
+        ...lookalikeWarnings(nounOf(table), spec.Name, names),
+        ...(table === 'secrets' ? repositoryWarnings(spec.Name, content) : []),
+      ]
       return json({ ID: id, ...(Warnings.length > 0 && { Warnings }) }, 201)
     }
     if (spec.Templating !== undefined && spec.Templating.Name !== existing.spec.Templating?.Name) {

@@ -23,6 +23,7 @@ import {
   sctpWarnings,
 } from '../../control/commands/limitations.ts'
 import { localityWarnings } from '../../control/commands/locality-warnings.ts'
+import { nameWarnings } from '../../control/commands/name-warnings.ts'
 import { portAddressWarnings } from '../../control/commands/port-addresses.ts'
 import {
   assertValidTemplates,
@@ -127,6 +128,7 @@ function specWarnings(store: StoreView, requested: ServiceSpec): readonly string
     ...standbyWarnings(store, spec),
     ...sctpWarnings(store, spec),
     ...networkWarnings(store, spec),
+    ...nameWarnings(store, spec),
   ]
 }
 

@@ -2,6 +2,7 @@
  * The `/swarm*` routes: creating, joining and leaving a swarm, its settings and its join tokens.
  */
 import { isDeepStrictEqual } from 'node:util'
+import { lookalikeWarnings } from '../../base/suggestions.ts'
 import { isSwarmError, invalidArgument, SwarmError } from '../../base/errors.ts'
 import { assertSpecSize } from '../../control/model/entry-size.ts'
 import { assertValidPools } from '../../control/allocator/network-range.ts'
@@ -177,7 +178,11 @@ async function join(components: ManagerComponents, request: ApiRequest): Promise
     token: body.JoinToken,
     availability: body.Availability === '' ? 'active' : body.Availability,
   })
-  return empty()
+  const nodes = components.context()?.store.list('nodes') ?? []
+  const self = nodes.find(({ id }) => id === components.swarm.status().nodeId)
+  const others = nodes.filter((node) => node !== self).map((node) => node.description.hostname)
+  const Warnings = lookalikeWarnings('host name', self?.description.hostname ?? '', others)
+  return Warnings.length > 0 ? json({ Warnings }) : empty()
 }
 
 function listenAddress(address: string): string {

@@ -1,4 +1,5 @@
 /** `skein network create`, `ls`, `inspect`, `prune` and `rm` */
+import { printWarnings } from './print-warnings.ts'
 import { MTU_OPTION } from '../../store/specs/network-options.ts'
 import type { NetworkSpec } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
@@ -69,7 +70,8 @@ export const create: Command = {
   ],
   async run(context, args) {
     const spec = buildNetworkSpec(args)
-    const { Id: id } = await new SwarmApi(context.client).createNetwork(spec)
+    const { Id: id, Warning } = await new SwarmApi(context.client).createNetwork(spec)
+    printWarnings(context, { Warnings: Warning ? Warning.split('\n') : [] })
     context.console.write(`${id}\n`)
     return 0
   },

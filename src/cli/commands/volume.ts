@@ -1,4 +1,6 @@
 /** `skein volume create`, `inspect`, `ls`, `prune` and `rm`, which manage node-local volumes. */
+import { printWarnings } from './print-warnings.ts'
+import { lookalikeWarnings } from '../../base/suggestions.ts'
 import { FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../parser/command.ts'
 import type { Command, CommandContext } from '../parser/command.ts'
 import { parseFilters } from '../flags/filters.ts'
@@ -28,15 +30,19 @@ export const create: Command = {
       help: 'Set driver specific options (e.g. type=nfs, device=:/share, o=addr=HOST,rw)',
     },
   ],
-  async run({ client, console }, args) {
+  async run(context, args) {
     const [Name] = args.positionals
-    const { Name: name } = await new SwarmApi(client).createVolume({
+    const api = new SwarmApi(context.client)
+    // Docker's response has no field for warnings.
+    const names = Name === undefined ? [] : (await api.volumes()).map((volume) => volume.Name)
+    const { Name: name } = await api.createVolume({
       ...(Name === undefined ? {} : { Name }),
       Driver: args.text('driver') ?? 'local',
       DriverOpts: parsePairs(args.list('opt')),
       Labels: parsePairs(args.list('label')),
     })
-    console.write(`${name}\n`)
+    printWarnings(context, { Warnings: lookalikeWarnings('volume', name, names) })
+    context.console.write(`${name}\n`)
     return 0
   },
 }

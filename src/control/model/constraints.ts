@@ -5,7 +5,8 @@
  */
 import { invalidArgument } from '../../base/errors.ts'
 import { isInRange, parseIpv4, parseIpv4Range } from '../../base/ipv4.ts'
-import type { TaskSpec } from '../../store/specs/spec.ts'
+import { CANARY_LABEL } from '../../store/specs/canary-labels.ts'
+import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 
 /** Maximum length of a constraint, in characters. */
@@ -105,6 +106,25 @@ function matcherOf(constraint: Constraint | string): NodeMatcher {
 /** Whether any node could have a value for the key. */
 export function isKnownKey(key: string): boolean {
   return PROPERTIES.has(key.toLowerCase()) || /^(node\.ip$|(node|engine)\.labels\..)/i.test(key)
+}
+
+/** A node property that a service depends on. A spread preference has no value. */
+export interface PlacementTerm {
+  /** The name of the node label, unless the key is another property. */
+  readonly label: string | undefined
+  readonly key: string
+  readonly value?: string
+}
+
+/** Returns the node properties in a service's constraints, preferences and choice of canaries. */
+export function placementTerms({ TaskTemplate, Labels }: ServiceSpec): PlacementTerm[] {
+  const { Constraints, Preferences } = TaskTemplate.Placement ?? {}
+  const constraints = [Constraints ?? [], Labels?.[CANARY_LABEL] ?? []].flat().map(parseConstraint)
+  const spreads = (Preferences ?? []).flatMap(({ Spread }) => Spread?.SpreadDescriptor ?? [])
+  return [
+    ...constraints.filter((constraint) => typeof constraint !== 'string'),
+    ...spreads.map((key) => ({ key })),
+  ].map((term) => ({ ...term, label: /^node\.labels\.(.+)$/is.exec(term.key)?.[1] }))
 }
 
 /** Returns the key of the node label that an unknown key was probably meant to name. */

@@ -1,4 +1,4 @@
-import { findClosestLabel } from '../../base/suggestions.ts'
+import { findClosestLabel, lookalikeWarnings } from '../../base/suggestions.ts'
 import { RELABEL_LABEL, relabelWarnings } from './relabel-options.ts'
 import { SERVICE_LABELS } from './service-labels.ts'
 import type { ServiceSpec } from './spec.ts'
@@ -19,6 +19,9 @@ export function labelWarnings(spec: ServiceSpec): readonly string[] {
         ? `label ${label} has no effect on the service; set it with --container-label`
         : unknownWarning(label),
     ),
+    ...Object.keys(serviceLabels)
+      .filter((label) => !label.startsWith('skein.'))
+      .flatMap((label) => lookalikeWarnings('label', label, [...SERVICE_LABELS.keys()])),
     ...relabelWarnings(spec.TaskTemplate.ContainerSpec),
     ...misplaced.map(
       (label) =>

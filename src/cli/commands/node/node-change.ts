@@ -63,7 +63,7 @@ export const update: Command = withDryRun({
       availability: parseChoice('availability', args.text('availability'), AVAILABILITIES),
       role: parseChoice('role', args.text('role'), ROLES),
     })
-    warnAboutNodeLabels(context, labels)
+    await warnAboutNodeLabels(context, labels, { node: reference, removed: args.list('label-rm') })
     context.console.write(`${reference}\n`)
     await quorum?.update()
     quorum?.report()

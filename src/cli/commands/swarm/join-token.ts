@@ -112,7 +112,7 @@ async function create(context: CommandContext, args: Arguments): Promise<number>
   if (MaxUses === 0) throw invalidFlag('max-uses', '0', 'must be at least 1')
   const body = { Name, Labels: parsePairs(args.list('label')), ...withoutUndefined({ MaxUses }) }
   const created = await context.client.request('POST /skein/swarm/labelled-tokens', { body })
-  warnAboutNodeLabels(context, body.Labels)
+  await warnAboutNodeLabels(context, body.Labels)
   await printToken(context, args, { role: 'worker', token: created.JoinTokens.Worker })
   return 0
 }

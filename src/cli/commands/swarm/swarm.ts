@@ -14,6 +14,7 @@ import { updateNode } from '../../../client/node-changes.ts'
 import { SETTING_FLAGS, applySettingFlags } from './swarm-settings.ts'
 import { unlockKeyText, fetchUnlockKey } from './swarm-lock.ts'
 import { joinInstructions } from './join-token.ts'
+import { printWarnings } from '../print-warnings.ts'
 import { QuorumWatch, printQuorumWarning, quorumWarning } from '../node/quorum-warning.ts'
 
 /** Interval between progress messages while joining. */
@@ -150,6 +151,7 @@ export const join: Command = {
       body: { ...addressFields(args), RemoteAddrs: args.positionals, JoinToken: token },
     })
     await awaitWithProgress(context, joinRequest)
+    printWarnings(context, (await joinRequest) ?? {})
     const { Swarm: swarm } = await new SwarmApi(client).info()
     const role = swarm.ControlAvailable ? 'manager' : 'worker'
     console.write(`This node joined a swarm as a ${role}.\n`)

@@ -1,4 +1,5 @@
 /** `skein context` manages named daemon addresses. */
+import { lookalikeWarnings } from '../../../base/suggestions.ts'
 import { CommandError, FORMAT_FLAG, OBJECT_FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
 import {
   usageError,
@@ -60,6 +61,8 @@ export const create: Command = {
     if (name === DEFAULT_CONTEXT || Object.hasOwn(stored.contexts, name)) {
       throw new CommandError(`context "${name}" already exists`)
     }
+    for (const warning of lookalikeWarnings('context', name, Object.keys(stored.contexts)))
+      console.writeError(`${warning}\n`)
     const added = { ...hosts, description: args.text('description') ?? '' }
     writeContexts(environment, { ...stored, contexts: { ...stored.contexts, [name]: added } })
     console.write(`${name}\n`)

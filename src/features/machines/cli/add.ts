@@ -1,4 +1,5 @@
 /** `skein machine add` */
+import { lookalikeWarnings } from '../../../base/suggestions.ts'
 import { Semaphore } from '../../../base/semaphore.ts'
 import { nameList } from '../../../base/wording.ts'
 import { ApiError } from '../../../client/connection.ts'
@@ -205,7 +206,9 @@ async function reportMembership(
       `the node will not run tasks until you run: skein node update --availability active ${name}`,
     )
   }
-  if ((await manager.nodes()).some((other) => other.ID !== nodeId && nodeName(other) === name)) {
+  const others = (await manager.nodes()).filter(({ ID }) => ID !== nodeId).map(nodeName)
+  for (const warning of lookalikeWarnings('host name', name, others)) reporter.warn(warning)
+  if (others.includes(name)) {
     reporter.warn(
       `another node is also named ${name}; to rename this one, add it again with --hostname`,
     )
