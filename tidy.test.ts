@@ -173,6 +173,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   cli: [
     'image/peers/image-rates.ts',
     'monitoring/usage/interfaces.ts',
+    'control/model/constraints.ts',
     'control/model/task-volumes.ts',
     'runtime/classes/runtime-definition.ts',
     'image/oci/platform.ts',

@@ -242,7 +242,7 @@ export function run(
 
 /** Runs `./skein ARGUMENTS` against a daemon. */
 export function skein(daemon: Daemon, ...arguments_: readonly string[]): Promise<CommandResult> {
-  return run(SKEIN, ['--host', `unix://${daemon.socket}`, ...arguments_])
+  return run(SKEIN, arguments_, { env: { SKEIN_HOST: `unix://${daemon.socket}` } })
 }
 
 /** Like {@link skein}, but returns the trimmed standard output and throws on a non-zero exit. */

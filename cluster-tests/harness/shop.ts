@@ -28,7 +28,8 @@ export interface Client {
 
 /** Starts a command that the test can kill. */
 export function startClient({ socket }: Daemon, ...args: readonly string[]): Client {
-  const child = spawn(SKEIN, ['--host', `unix://${socket}`, ...args], {
+  const child = spawn(SKEIN, args, {
+    env: { ...process.env, SKEIN_HOST: `unix://${socket}` },
     stdio: ['ignore', 'pipe', 'pipe'],
     timeout: CLIENT_TIMEOUT_MS,
   })

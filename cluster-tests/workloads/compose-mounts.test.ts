@@ -114,7 +114,9 @@ mountTest("edits are sent on request, and spare the service's writes (long)", as
   for (const name of ['rows', 'journal']) write(`conf/data/${name}`, 'first\n')
   const advice =
     /edits are not sent: \S+app\.yml\n.*: skein .*deploy --compose-file .* --send '?([^'\n]+)/
-  const [, folder = ''] = advice.exec(await deploy('conf')) ?? []
+  const output = await deploy('conf')
+  const [, folder = ''] = advice.exec(output) ?? []
+  t.regex(output, /version of one: skein .*deploy .* --send '?\S+\/data\/(?:rows|journal)'?$/m)
   await t.throwsAsync(deploy('conf', '--send', folder, '--dry-run'), { message: /Would send/ })
   t.is(await shell('conf_web', 'cat /data/app.yml'), 'first')
   await deploy('conf', '--send', folder)

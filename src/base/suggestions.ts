@@ -36,12 +36,15 @@ export function findClosestLabel(label: string, validLabels: Iterable<string>): 
  * @param kind what the name stands for, such as `secret`
  */
 export function lookalikeWarnings(kind: string, name: string, names: readonly string[]): string[] {
-  const fold = (text: string): string => text.toLowerCase().replaceAll(/\s/g, '')
   const folded = fold(name)
   const other = names.includes(name) ? undefined : names.find((each) => fold(each) === folded)
   if (other === undefined) return []
   const [given, known] = [JSON.stringify(name), JSON.stringify(other)]
   return [`${kind} ${given} differs from ${known} only in case or spacing; did you mean ${known}?`]
+}
+
+function fold(name: string): string {
+  return name.toLowerCase().replaceAll(/\s/g, '')
 }
 
 /** Edit distance, counting insertions, deletions, substitutions and swaps of adjacent letters. */

@@ -69,7 +69,7 @@ test('a variable named like a member of Object is unset unless the shell sets it
 test('the program, groups and commands all have help', async (t) => {
   t.regex(
     (await runSkein({ args: [] })).out,
-    /^Usage: {2}skein COMMAND[\s\S]*service +Manage Swarm/,
+    /^Usage: {2}skein .*COMMAND[\s\S]*service +Manage Swarm/,
   )
   t.regex((await runSkein({ args: ['service'] })).out, /create +Create a new service/)
   const help = await runSkein({ args: ['service', 'create', '--help'] })

@@ -3,26 +3,17 @@ import { readFileSync } from 'node:fs'
 import test from 'ava'
 import { shellWords } from '../formats/shell-words.ts'
 import { COMMANDS, GROUPS, groupNamed } from './commands.ts'
-import { findEntry, type Entry } from './parser/entry.ts'
+import { findEntry } from './parser/entry.ts'
 import { GUESSES, findGuess } from './parser/guesses.ts'
 import { EVERYDAY_COMMANDS, SECTIONS, inSections } from './parser/help-sections.ts'
 import { HELP_TOPICS } from './parser/help-topics.ts'
-import { parseCommand } from './testing/parse-command.ts'
+import { ENTRIES, parseCommand } from './testing/parse-command.ts'
 import { runInProcess } from './testing/skein.ts'
 
 const ENVIRONMENT = { HOME: '/nonexistent', SKEIN_HOST: 'unix:///nonexistent/skein.sock' }
 
 const type = (line: string): ReturnType<typeof runInProcess> =>
   runInProcess(line.split(' '), ENVIRONMENT)
-
-const ENTRIES = new Map<string, Entry>([
-  ...Object.entries(COMMANDS),
-  ...Object.keys({ ...COMMANDS, ...GROUPS }).flatMap((group) =>
-    Object.entries(groupNamed(group)?.entries ?? {}).map(
-      ([name, entry]) => [`${group} ${name}`, entry] as const,
-    ),
-  ),
-])
 
 /** Returns the arguments of each `skein` command in a line, up to a pipe or a redirection. */
 function invocations(line: string): string[][] {

@@ -5,6 +5,7 @@ import { defined } from '../base/assert.ts'
 import { errorText } from '../base/errors.ts'
 import { shellWords } from '../formats/shell-words.ts'
 import { GROUPS, groupNamed } from './commands.ts'
+import { withHostChoice } from './output/printed-commands.ts'
 import {
   UNKNOWN,
   mentionsInMessage,
@@ -13,7 +14,8 @@ import {
   mentionsInSource,
   type Mention,
 } from './testing/mentions.ts'
-import { parseCommand } from './testing/parse-command.ts'
+import { ENTRIES, parseCommand } from './testing/parse-command.ts'
+import { manager, runInProcess } from './testing/skein.ts'
 
 const FILES = globSync(
   [
@@ -109,9 +111,57 @@ test('an unknown command or flag, or a wrong number of arguments, is detected', 
     mentionsInMessage('Run "skein swarm unlock KEY" first.'),
     mentionsInPage('Then run `skein service\nscal web=1`.'),
     mentionsInPage('```sh\ncat x | sudo skein -H ssh://a deploy \\\n  --dry\n```'),
+    mentionsInScript('skein service scale --detach --timeout 1m web=2'),
     mentionsInScript('./skein service scale # all of them'),
   ]
   for (const [index, mentions] of mistakes.entries()) {
     t.is((await problemsOf(mentions)).length, 1, `mistake ${index}`)
   }
+})
+
+test('a suggested command keeps the selected swarm, unless it is for another machine', async (t) => {
+  // `*` marks the commands that get the flag.
+  const messages = [
+    'gone for good? Then run: skein* node rm --force n2',
+    'Use `skein* explain web`, or skein* service rollback web',
+    'first run: skein* volume backup --node n2 a | skein* volume restore --node n2 b',
+    'web is held on this node. To let it run again: skein* task release web',
+    'run on n2: skein task take-over web; see: skein* status',
+    'if n2 does not need its data, run there: skein volume rm a',
+    'on n2, remove it: skein* volume rm --node n2 a',
+    'run skein status on another manager',
+    '    skein swarm join --token SWMTKN-1-a 10.0.0.1:2377',
+    'waiting for skein deploy to fill the volume',
+    'run: skein -H ssh://b node ls',
+    "skein: 'skein ps' failed\n\nUsage:  skein ps\n\nRun 'skein ps --help' or 'skein help labels'",
+    'Last log lines (see all: skein* logs a):\n  run: skein status\nSee: skein* status',
+  ]
+  for (const message of messages) {
+    const text = withHostChoice(message.replaceAll('*', ''), { context: 'prod' })
+    t.is(text, message.replaceAll('*', ' --context prod'))
+  }
+  for (const [path, entry] of ENTRIES) {
+    if (entry.isHidden === true) continue
+    const command = await entry.load()
+    const text = withHostChoice(`run: skein ${path}`, { host: '/$& b' })
+    const isLocal = command.needsNoDaemon === true || ['doctor', 'swarm join'].includes(path)
+    t.is(text, `run: skein ${isLocal ? '' : "--host '/$& b' "}${path}`)
+  }
+})
+
+test('--host is repeated in advice and errors, but never in data', async (t) => {
+  const fixture = await manager()
+  t.teardown(() => fixture.close())
+  const host = `unix://${fixture.socketPath}`
+  const type = (...words: string[]) =>
+    runInProcess(['-H', host, ...words], { HOME: '/nonexistent' })
+  const note = 'run: skein node ls'
+  await type('service', 'create', '-d', '--name', 'web', '--replicas=0', '-l', `a=${note}`, 'web:1')
+  const advice = `skein --host ${host} service scale web=1`
+  t.true((await type('explain', 'web')).out.includes(advice))
+  t.regex((await type('explain', '--json', 'web')).out, /skein service scale web=1/)
+  for (const flags of [[], ['--pretty'], ['--format', '{{.Spec.Labels.a}}']])
+    t.true((await type('service', 'inspect', ...flags, 'web')).out.includes(note))
+  t.true((await type('swarm', 'unlock-key')).err.includes(`skein --host ${host} swarm update`))
+  t.true((await type('node', 'lst')).err.includes(`'skein --host ${host} node ls'`))
 })

@@ -139,7 +139,8 @@ async function runCommand(
 ): Promise<number> {
   const command = await entry.load()
   const { globals, cli } = options
-  const { console, environment } = cli
+  const { environment } = cli
+  let { console } = cli
   const args = globals.positionals.slice(options.skip)
   try {
     const parsed = parseArguments(command, args)
@@ -150,6 +151,10 @@ async function runCommand(
     checkArgumentCount(command, path, parsed)
     for (const text of unusedFlagWarnings(command, parsed)) console.writeError(`WARNING: ${text}\n`)
     const hostChoice = { host: globals.text('host'), context: globals.text('context') }
+    if (globals.has('host') || globals.has('context')) {
+      const { consoleWithHostChoice } = await import('./output/printed-commands.ts')
+      console = consoleWithHostChoice(console, hostChoice, { path, args: parsed })
+    }
     const isColourDisabled = globals.flag('no-color') || parsed.flag('no-color')
     const hasColours = !isColourDisabled && supportsColour(environment, console.isTerminal)
     return await connectAndRun(
@@ -162,7 +167,7 @@ async function runCommand(
       },
     )
   } catch (error) {
-    throw withUsage(error, path, command)
+    return reportError(withUsage(error, path, command), console)
   }
 }
 

@@ -260,8 +260,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     const { raftStores } = await import('./raft-stores.ts')
     const member = this.#manager()
     const { nodeId } = member
-    forcing.assertCanForceNewCluster(member)
-    if (request && this.addresses) forcing.assertSameAddresses(request, this.addresses)
+    forcing.assertCanForceNewCluster(member, request, this.addresses)
     const failure = new SwarmError('UNAVAILABLE', 'swarm: this manager is forcing a new cluster')
     this.#state = { type: 'error', nodeId, failure, stalled: this.#active }
     await member.close({ transfer: false })

@@ -1,5 +1,5 @@
 /** Tells the `skein.*` labels that an operator has added to a service from those of its file. */
-import { nameList } from '../base/wording.ts'
+import { nameList, shellWord } from '../base/wording.ts'
 import { PUBLISH_LABEL } from '../store/specs/published-addresses.ts'
 import { VOLUMES_LABEL } from '../store/specs/service-labels.ts'
 import { PROJECT_LABEL, type Labels, type ServiceSpec } from '../store/specs/spec.ts'
@@ -52,7 +52,7 @@ export function addedLabelWarning(
   const subject = `labels that are not in the file: ${nameList(keys, NAMES_MAX)}`
   if (!areKept)
     return `Warning: service ${service} loses ${subject}. To keep them, add them under deploy.labels.`
-  const flags = keys.join(' --label-rm ')
+  const flags = keys.map((key) => shellWord(key)).join(' --label-rm ')
   return (
     `Warning: service ${service} keeps ${subject}. They protect its data. To remove them: ` +
     `skein service update --label-rm ${flags} ${service}`

@@ -2,6 +2,7 @@
  * Compares a desired stack with the swarm, and lists the steps that deploy it and the problems that
  * a client can find by itself. It changes nothing. `validation.ts` adds the daemon's objections.
  */
+import { shellWord } from '../base/wording.ts'
 import type { NetworkJson } from '../api/networks/network-json.ts'
 import type { ServiceJson } from '../api/services/service-json.ts'
 import type { DesiredService, DesiredStack } from '../api/stacks/deployment-json.ts'
@@ -160,7 +161,7 @@ export class StackPlan implements SpecSources {
         else this.#compareNetwork(spec, current, path)
       } else if ((await this.#api.network(name).catch(ignoreStatus(404))) === undefined) {
         this.unusable.networks.add(name)
-        const advice = `create it first: skein network create ${name}`
+        const advice = `create it first: skein network create ${shellWord(name)}`
         this.#report(path, `network "${name}" not found in the swarm; ${advice}`)
       }
     }
@@ -217,7 +218,7 @@ export class StackPlan implements SpecSources {
 
   #reportMissing(kind: FileKind, path: Path, name: string): void {
     const noun = kind.slice(0, -1)
-    const advice = `create it first: skein ${noun} create ${name} FILE`
+    const advice = `create it first: skein ${noun} create ${shellWord(name)} FILE`
     this.unusable[kind].add(name)
     this.#report(path, `${noun} "${name}" not found in the swarm; ${advice}`)
   }

@@ -173,7 +173,7 @@ function requireSecret(
   if (secret !== undefined || (name ?? backupSchedule(labels)) === undefined) return secret
   const setting = subject === 'swarm' ? `--${STATE_BACKUP_FLAGS[label]}` : `label ${label}`
   if (name === undefined) throw invalidArgument(`${subject}: scheduled backups need ${setting}`)
-  const advice = `create it with: skein secret create ${name} FILE`
+  const advice = `create it with: skein secret create ${shellWord(name)} FILE`
   throw invalidArgument(`${subject}: ${setting}: secret ${name} not found; ${advice}`)
 }
 

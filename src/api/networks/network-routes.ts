@@ -131,6 +131,13 @@ function matches(network: NetworkJson, filters: Filters, used: ReadonlySet<strin
   )
 }
 
+function networkNames(components: ApiComponents): string[] {
+  return [
+    ...components.localNetworks.list().map(({ name }) => name),
+    ...(components.context()?.store.list('networks') ?? []).map(({ spec }) => spec.Name),
+  ]
+}
+
 async function create(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const body = await jsonBody(request)
   const spec = decodeNetworkSpec(body)
@@ -139,11 +146,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
   const hints = { isDriverNull: hasNullDriver(body), isInSwarm: state !== 'inactive' }
   const local = mayBeNodeLocal(spec, hints) ? localNetworks : undefined
   const isUnscoped = controlAvailable && failure === undefined && isUsableByServices(spec)
-  const names = [
-    ...(localNetworks?.list() ?? []).map(({ name }) => name),
-    ...(components.context()?.store.list('networks') ?? []).map((network) => network.spec.Name),
-  ]
-  const warnings = lookalikeWarnings('network', spec.Name, names)
+  const warnings = lookalikeWarnings('network', spec.Name, networkNames(components))
   if (local !== undefined && (!isUnscoped || local.find(spec.Name)?.name === spec.Name)) {
     if (Object.keys(spec.IPAM?.Options ?? {}).length > 0)
       warnings.push(`network ${spec.Name}: IPAM options have no effect`)

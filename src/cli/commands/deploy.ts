@@ -85,7 +85,7 @@ async function deployProject(context: CommandContext, args: Arguments): Promise<
     profiles: args.list('profile'),
   })
   const parsed = parseDeployOptions(context, args, name)
-  const edits = { paths: args.list('send'), command: repeatedCommand(context, args) }
+  const edits = { paths: args.list('send'), command: repeatedCommand(args) }
   const options = { ...parsed, edits, needsImages: parsed.resolveImage !== 'never' }
   context.console.write(`Deploying ${name} from ${files.join(', ')}\n`)
   const withBuild = args.has('build') ? args : args.withFlag('build')
@@ -97,11 +97,7 @@ async function deployProject(context: CommandContext, args: Arguments): Promise<
 }
 
 /** Returns the command with the flags that decide what is deployed, and how. */
-function repeatedCommand({ hostChoice = {} }: CommandContext, args: Arguments): string {
-  const selector = (['host', 'context'] as const).flatMap((name) => {
-    const value = hostChoice[name]
-    return value === undefined ? [] : `--${name} ${shellWord(value)}`
-  })
+function repeatedCommand(args: Arguments): string {
   const flags = [...DEPLOY_FLAGS, ...FLAGS].flatMap(({ name, kind }) =>
     args.list(name).flatMap((value) => {
       if (name === 'send' || name === 'quiet') return []
@@ -109,5 +105,5 @@ function repeatedCommand({ hostChoice = {} }: CommandContext, args: Arguments): 
       return value === 'true' ? `--${name}` : `--${name}=false`
     }),
   )
-  return ['skein', ...selector, 'deploy', ...flags, ...args.positionals].join(' ')
+  return ['skein', 'deploy', ...flags, ...args.positionals].join(' ')
 }

@@ -1,6 +1,6 @@
 /** Tests that no flag is ignored silently. */
 import test from 'ava'
-import { allPages } from '../../../scripts/manual.ts'
+import { ENTRIES } from '../testing/parse-command.ts'
 import { manager, skein } from '../testing/skein.ts'
 
 test('a flag that has no effect with the others is refused, or gets a warning', async (t) => {
@@ -31,7 +31,8 @@ test('a flag that has no effect with the others is refused, or gets a warning', 
 })
 
 test('a flag needs only flags that its command has', async (t) => {
-  for (const { path, command } of await allPages()) {
+  for (const [path, entry] of ENTRIES) {
+    const command = await entry.load()
     const names = new Set(command.flags.map(({ name }) => name))
     const needed = new Set(command.flags.flatMap(({ needs = [] }) => needs))
     t.deepEqual(needed.difference(names), new Set(), path)

@@ -18,7 +18,7 @@ import { configDirectory } from '../client/contexts.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError, type CommandContext } from '../parser/command.ts'
 import { verifyRepository, verifyRoots, type Repository } from '../../trust/tuf/repository.ts'
-import { byName } from '../../base/wording.ts'
+import { byName, shellWord } from '../../base/wording.ts'
 
 /** Far larger than any key or metadata file. */
 const FILE_BYTES_MAX = 16 * 1024 * 1024
@@ -57,7 +57,7 @@ export class TrustDirectory {
       return copySchema.parse(JSON.parse(text))
     } catch {
       throw new CommandError(
-        `${this.#copyFile} is damaged; remove it and run: skein trust init --root ${this.rootFile}`,
+        `${this.#copyFile} is damaged; remove it and run: skein trust init --root ${shellWord(this.rootFile)}`,
       )
     }
   }

@@ -18,6 +18,7 @@ import { at } from '../../base/assert.ts'
 import { printChanges } from './preview.ts'
 import { takePrecautions } from './precautions.ts'
 import type { StackPlan } from '../../stack/plan.ts'
+import { withHostChoice } from '../output/printed-commands.ts'
 import { GroupedWarnings } from './grouped-warnings.ts'
 import { objectName } from '../../compose/stack-names.ts'
 import { assertObjectCount } from '../../stack/limits.ts'
@@ -120,7 +121,9 @@ export function withReporting(
     interruption: () => (signal ??= context.interruption()),
     print(line) {
       warnings?.flush()
-      context.console.write(`${line}\n`)
+      // Indented lines are parts of a plan, which quotes the user's file.
+      const text = line.replaceAll(/^\S.*/gm, (prose) => withHostChoice(prose, context.hostChoice))
+      context.console.write(`${text}\n`)
     },
     warn(text) {
       if (warnings !== undefined) return warnings.add(text)

@@ -1,7 +1,8 @@
 /** Checks a command line with the CLI's own command tree and parser, without running it. */
-import { COMMANDS, groupNamed } from '../commands.ts'
+import { deepStrictEqual } from 'node:assert'
+import { COMMANDS, GROUPS, groupNamed } from '../commands.ts'
 import type { Arguments } from '../parser/arguments.ts'
-import { findEntry } from '../parser/entry.ts'
+import { findEntry, type Entry } from '../parser/entry.ts'
 import { HELP_TOPICS } from '../parser/help-topics.ts'
 import {
   checkArgumentCount,
@@ -9,6 +10,16 @@ import {
   unusedFlagWarnings,
 } from '../parser/parse-arguments.ts'
 import { PROGRAM } from '../run.ts'
+
+/** Every command, by its words after `skein`. */
+export const ENTRIES = new Map<string, Entry>([
+  ...Object.entries(COMMANDS),
+  ...Object.keys({ ...COMMANDS, ...GROUPS }).flatMap((group) =>
+    Object.entries(groupNamed(group)?.entries ?? {}).map(
+      ([name, entry]) => [`${group} ${name}`, entry] as const,
+    ),
+  ),
+])
 
 /**
  * How much of a command is quoted: all of it, a `start` that may stop before the first argument,
@@ -39,8 +50,7 @@ export async function parseCommand(
   const command = await entry.load()
   const args = parseArguments(command, rest.slice(isNested ? 1 : 0))
   if (hasAllArguments(args, extent)) checkArgumentCount(command, `skein ${path}`, args)
-  const [unused] = extent === 'whole' ? unusedFlagWarnings(command, args) : []
-  if (unused !== undefined) throw new Error(unused)
+  if (extent === 'whole') deepStrictEqual(unusedFlagWarnings(command, args), [])
   return path
 }
 

@@ -32,10 +32,13 @@ interface Components {
   readonly random: Random
 }
 
-/** @throws FAILED_PRECONDITION for a manager whose promotion was never completed */
+/** @throws INVALID_ARGUMENT; FAILED_PRECONDITION for a manager whose promotion is incomplete */
 export function assertCanForceNewCluster(
   member: Pick<VotingMember, 'nodeId' | 'store' | 'raft'> & { readonly keys: ClusterKeys },
+  request?: AddressOptions,
+  addresses?: NodeAddresses,
 ): void {
+  if (request !== undefined && addresses !== undefined) assertSameAddresses(request, addresses)
   const { nodeId, store, keys } = member
   if (votersOf(member).includes(nodeId) && keys.dataKey(store) !== undefined) return
   throw preconditionError(
@@ -44,7 +47,7 @@ export function assertCanForceNewCluster(
 }
 
 /** The other nodes look for this manager where it was. @throws INVALID_ARGUMENT */
-export function assertSameAddresses(request: AddressOptions, current: NodeAddresses): void {
+function assertSameAddresses(request: AddressOptions, current: NodeAddresses): void {
   const listenAddress = formatHostPort(current.listen)
   const advertiseAddress = formatHostPort(current.advertised)
   if (request.listenAddress === '' && request.advertiseAddress === '') return

@@ -227,7 +227,7 @@ export function offSiteTrouble({ store, site, record }: SlotDataView): VolumeTro
     if (names.length === 0) continue
     const { hostname } = node.description
     const place = siteOf(node) === '' ? 'has no site' : `is now at site ${siteOf(node)}`
-    const [label, host] = [shellWord(`${SITE_LABEL}=${site}`), shellWord(hostname)]
+    const [label, host] = [shellWord(`${SITE_LABEL}=${site}`), nodeReference(store, node.id)]
     const data = `the data of site ${site} in ${formatVolumes(names)}`
     return {
       reason: `node ${hostname} ${place}, but has ${data}`,

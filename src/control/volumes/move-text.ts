@@ -1,4 +1,5 @@
 /** Describes copies and moves of volumes to users. */
+import { shellWord } from '../../base/wording.ts'
 import { formatGoDuration } from '../../formats/quantity.ts'
 import type { SlotData } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -33,7 +34,7 @@ export function withHostnames(
 /** Returns what names the node in a command. A node that has joined again has a namesake. */
 export function nodeReference(store: StoreView, nodeId: string): string {
   const hostname = hostnameOf(store, nodeId)
-  return store.find('nodes', 'name', hostname).length > 1 ? nodeId : hostname
+  return store.find('nodes', 'name', hostname).length > 1 ? nodeId : shellWord(hostname)
 }
 
 /** Formats a wall-clock time as `2026-01-31 14:00:05 UTC`. */

@@ -32,6 +32,7 @@ import {
   hostnameOf,
   moveText,
   timeText,
+  nodeReference,
 } from './move-text.ts'
 import { dataOfService, type SlotDataView } from './slot-data.ts'
 import { findSlotData } from './volume-records.ts'
@@ -84,12 +85,12 @@ export function volumeNotices(
 const RESUMES = 'the move continues once the cause is fixed'
 
 function moveTrouble(data: SlotDataView): VolumeTrouble | undefined {
-  const { move, current, node } = data
+  const { move, node } = data
   if (move?.error === undefined || move.phase === 'checking') return undefined
   const { spec } = data.service
   const cancel =
     node?.spec.Availability === 'drain'
-      ? `skein node update --availability active ${current.hostname}`
+      ? `skein node update --availability active ${nodeReference(data.store, node.id)}`
       : `skein service rollback ${spec.Name}`
   const fix = occupiedAdvice(data, move.toNodeId)
   const lastResort =

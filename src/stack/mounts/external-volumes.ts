@@ -1,6 +1,6 @@
 /** Looks for the volumes that a Compose file declares as external, which must already exist. */
 import { ownValue } from '../../base/reserved-key.ts'
-import { nameList } from '../../base/wording.ts'
+import { nameList, shellWord } from '../../base/wording.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import { REQUIRED_LABEL, isRequiredVolume } from '../../store/specs/compose-mounts.ts'
 import type { Bind, StackDraft } from './stack-draft.ts'
@@ -35,7 +35,7 @@ function survey(draft: StackDraft, bind: Bind & { name: string }, isDeployed: bo
   const found = draft.locationsOf(name).filter(({ Presence }) => Presence === 'present')
   const candidates = found.filter(({ Role }) => Role === 'standalone')
   if (found.length === 0 && silences.length === 0) {
-    const advice = `create it first: skein volume create ${name}`
+    const advice = `create it first: skein volume create ${shellWord(name)}`
     draft.refuse(bind, `no node has the external volume "${name}"; ${advice}`)
   } else if (found.length === 0) {
     draft.notices.add(`${name}: ${service} waits for this external volume; ${silences.join('; ')}.`)

@@ -167,10 +167,11 @@ export class LocalEdits {
     const command = `${this.#options.command} --send`
     const path = shellWord(this.#shown(folder.content.path))
     warn(safe, 'these local edits are not sent', `To send them and restart: ${command} ${path}`)
+    const first = shellWord(this.#shown(risky[0]?.file.path ?? ''))
     warn(
       risky,
       'these files are not sent, because the service may have changed them or they are binary',
-      `To overwrite the service's version of one: ${command} FILE`,
+      `To overwrite the service's version of one: ${command} ${first}`,
     )
   }
 

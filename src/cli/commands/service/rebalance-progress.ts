@@ -59,7 +59,7 @@ export class RebalanceWait {
       if (!signal.aborted) throw error
       this.#printErrors([
         'Rebalancing continues in the background.',
-        'Use `skein service rebalance --cancel SERVICE` to stop it.',
+        `Use \`skein service rebalance --cancel ${ids.join(' ')}\` to stop it.`,
       ])
     }
     return exitCode

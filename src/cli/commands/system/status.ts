@@ -11,6 +11,7 @@ import { nameList } from '../../../base/wording.ts'
 import { colouriseState } from '../../output/colours.ts'
 import { OBJECT_FORMAT_FLAG, type Command } from '../../parser/command.ts'
 import { SwarmApi, ignoreNotManager } from '../../../client/swarm-api.ts'
+import { withHostChoice } from '../../output/printed-commands.ts'
 import { printObject } from '../inspect.ts'
 import { standbyText } from '../../output/standby-text.ts'
 
@@ -50,7 +51,8 @@ export const status: Command = {
     const exitCode = args.flag('check') && failsCheck(report) ? 1 : 0
     if (await printObject(context, args, report)) return exitCode
     const colourise = console.hasColours === true ? colouriseState : (text: string): string => text
-    console.write(reportText(printableData(report), colourise), 'verbatim')
+    const text = reportText(printableData(report), colourise)
+    console.write(withHostChoice(text, context.hostChoice), 'verbatim')
     return exitCode
   },
 }

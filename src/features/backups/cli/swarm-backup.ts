@@ -1,6 +1,7 @@
 /** `skein swarm backup`, `skein swarm restore` and `skein service resume` */
 import { stat } from 'node:fs/promises'
 import { Readable } from 'node:stream'
+import { shellWord } from '../../../base/wording.ts'
 import { CommandError, type Command, type CommandContext } from '../../../cli/parser/command.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
 import { SNAPSHOT_FLAGS, fetchSnapshot, usesSnapshot } from './snapshots.ts'
@@ -53,7 +54,7 @@ export const backup: Command = {
       )
     }
     const text =
-      `Saved to ${path}.\n\nTo restore it, run \`skein swarm restore ${path}\` on a manager and ` +
+      `Saved to ${path}.\n\nTo restore it, run \`skein swarm restore ${shellWord(path)}\` on a manager and ` +
       `provide the following key:\n\n    ${key}\n\n` +
       'Store the key separately from the file. The backup cannot be read without it.\n'
     console.write(args.flag('quiet') ? `${key}\n` : text)

@@ -42,7 +42,8 @@ function prefixProblem(text: string): string {
   if (text === '') {
     return 'is set but empty. Check that this job can read its secret, or unset the variable.'
   }
-  if (/^SKEINKEY-\d+-/.test(text)) return 'was made by a newer release. Upgrade Skein on this machine.'
+  if (/^SKEINKEY-\d+-/.test(text))
+    return 'was made by a newer release. Upgrade Skein on this machine.'
   const problem = text.startsWith('SWMTKN-')
     ? 'holds a join token, not a deploy key'
     : `is not a deploy key, which starts with ${PREFIX}`

@@ -1,7 +1,7 @@
 /** `skein machine add` */
 import { lookalikeWarnings } from '../../../base/suggestions.ts'
 import { Semaphore } from '../../../base/semaphore.ts'
-import { nameList } from '../../../base/wording.ts'
+import { nameList, shellWord } from '../../../base/wording.ts'
 import { ApiError } from '../../../client/connection.ts'
 import { setNodeRole } from '../../../client/node-changes.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
@@ -203,7 +203,7 @@ async function reportMembership(
   reporter.step(`Node ${name} is a ${node.Spec.Role} at ${node.Status.Addr}`)
   if (node.Spec.Availability !== 'active') {
     reporter.warn(
-      `the node will not run tasks until you run: skein node update --availability active ${name}`,
+      `the node will not run tasks until you run: skein node update --availability active ${shellWord(name)}`,
     )
   }
   const others = (await manager.nodes()).filter(({ ID }) => ID !== nodeId).map(nodeName)

@@ -1,7 +1,7 @@
 /** Describes a rollout, its plan and its outcome. */
 import type { NodePhase, NodeProgressJson, RolloutJson, RolloutPlanJson } from '../api-types.ts'
 import { printableLine } from '../../../base/printable.ts'
-import { nameList, pluralise } from '../../../base/wording.ts'
+import { nameList, pluralise, shellWord } from '../../../base/wording.ts'
 import { writeTemplateResult } from '../../../cli/output/safe-console.ts'
 import { tableText } from '../../../cli/output/table.ts'
 import type { Console } from '../../../cli/parser/command.ts'
@@ -55,7 +55,7 @@ export function outcomeOf(rollout: RolloutJson): Outcome {
       `The rollout has stopped: ${reason}`,
       `${summary}.`,
       trying,
-      'To try again, run: skein swarm upgrade --retry [--skip NODE]',
+      'To try again, run: skein swarm upgrade --retry; to leave a node out, add --skip NODE',
       'To give up, run: skein swarm upgrade --cancel',
     ])
   }
@@ -63,12 +63,13 @@ export function outcomeOf(rollout: RolloutJson): Outcome {
     return outcome(0, [`The rollout is in progress. ${summary}.`, note('Status', reason)])
   }
   const blocked = nodes.filter(({ Phase }) => Phase === 'blocked')
+  const names = blocked.map(({ Name }) => shellWord(Name)).join(' ')
   return outcome(blocked.length > 0 ? EXIT_NODES_LEFT : 0, [
     `${summary}.`,
     note('Offline nodes are upgraded when they return', namesIn('offline')),
     note('Skipped', namesIn('skipped')),
     ...blocked.map(({ Name, Detail }) => `${Name} cannot be upgraded through the mesh: ${Detail}`),
-    blocked.length > 0 ? 'To upgrade a node over SSH, run: skein machine upgrade NODE' : '',
+    blocked.length > 0 ? `To upgrade over SSH, run: skein machine upgrade ${names}` : '',
   ])
 }
 
