@@ -40,6 +40,8 @@ export interface CliFeature {
     args: Arguments,
     images: { readonly stack: Stack; readonly builds: ImageBuilds | undefined },
   ) => Promise<() => Promise<void>>
+  /** Runs `skein explain --to`. Resolves to the exit code. */
+  readonly explainConnection?: (context: CommandContext, args: Arguments) => Promise<number>
   /** Upgrades the nodes to a release that another command supplies. Resolves to the exit code. */
   readonly rollOut?: (
     context: CommandContext,

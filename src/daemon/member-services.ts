@@ -292,6 +292,11 @@ export class MemberServices implements AttachedServices {
     return await this.#network?.balancerReport()
   }
 
+  /** Returns the swarm's DNS names, or undefined if this node does not serve DNS. */
+  async names(): ReturnType<MembershipNetwork['names']> {
+    return await this.#network?.names()
+  }
+
   async ruleCounts(): Promise<readonly RuleCount[] | undefined> {
     return await this.#network?.policy?.counts()
   }

@@ -70,7 +70,7 @@ export async function explainRequest(
  * Tries a service's ID and name, a task's ID and name, and finally a prefix of either ID.
  * @throws NOT_FOUND, INVALID_ARGUMENT
  */
-function findSubject(store: StoreView, name: string, shown: TaskFilter): Subject {
+export function findSubject(store: StoreView, name: string, shown: TaskFilter): Subject {
   if (name === '') throw invalidArgument('a service or task name is required')
   const service =
     store.get('services', name) ?? servicesNamed(store, name)[0] ?? serviceOfContainer(store, name)

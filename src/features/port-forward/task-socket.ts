@@ -1,8 +1,8 @@
 /** Opens a TCP connection to a task on this node. */
-import { once } from 'node:events'
-import { connect, isIPv6, type Socket } from 'node:net'
+import type { Socket } from 'node:net'
 import { SwarmError, errorText, hasErrno } from '../../base/errors.ts'
-import { optionalAddon, processNetnsPath } from '../../host/addon.ts'
+import { loadNative, processNetnsPath } from '../../host/addon.ts'
+import { dialTcp } from '../../host/tcp-dial.ts'
 import type { Executor } from '../../runtime/executor.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { slotName } from '../../store/task-names.ts'
@@ -12,17 +12,12 @@ const CONNECT_TIMEOUT_MS = 10_000
 
 const LOOPBACK = ['127.0.0.1', '::1']
 
-interface SocketAddon {
-  /** Returns the descriptor of an unconnected socket in a network namespace. */
-  tcpSocketIn(netns: string, isIPv6: boolean): number
-}
-
 /** The addresses at which a task's server may be listening. */
 interface Approach {
   readonly hosts: readonly string[]
   readonly port: number
-  /** Creates the socket, if it must be in another network namespace. */
-  readonly open?: (host: string) => number
+  /** The network namespace to connect from, if it is not the daemon's. */
+  readonly netns?: string
   /** Why a server that is running may be out of reach. */
   readonly limit?: string
 }
@@ -37,7 +32,7 @@ export async function connectToTask(
   const errors: unknown[] = []
   for (const host of approach.hosts) {
     try {
-      return await dial(approach, host, signal)
+      return await dialTcp({ ...approach, host, timeoutMs: CONNECT_TIMEOUT_MS }, signal)
     } catch (error) {
       signal.throwIfAborted()
       errors.push(error)
@@ -65,26 +60,10 @@ function approachTo(task: Task, { isolation }: Executor, port: number): Approach
   const addresses = [task, ...(task.networks ?? [])].flatMap(
     ({ address }) => address?.split('/', 1) ?? [],
   )
-  const addon = optionalAddon<SocketAddon>()
-  if (isolation === 'container' && addon !== undefined && container !== undefined) {
-    const netns = processNetnsPath(container.pid)
-    const open = (host: string): number => addon.tcpSocketIn(netns, isIPv6(host))
-    return { hosts: [...LOOPBACK, ...addresses], port, open }
+  if (isolation === 'container' && loadNative().type === 'loaded' && container !== undefined) {
+    return { hosts: [...LOOPBACK, ...addresses], port, netns: processNetnsPath(container.pid) }
   }
   const cause = isolation === 'sandbox' ? 'it runs in a sandbox' : 'its node lacks the native addon'
   const limit = `${cause}, so its server must listen on the task's address, not only on 127.0.0.1`
   return { hosts: addresses, port, limit }
-}
-
-async function dial({ port, open }: Approach, host: string, signal: AbortSignal): Promise<Socket> {
-  const socket = connect({ host, port, allowHalfOpen: true, ...(open && { fd: open(host) }) })
-  socket.setTimeout(CONNECT_TIMEOUT_MS, () => socket.destroy(new Error('timed out')))
-  try {
-    await once(socket, 'connect', { signal })
-    // An error before the relay starts is kept in the socket, and reported by its first read.
-    return socket.setTimeout(0).on('error', () => socket.destroy())
-  } catch (error) {
-    socket.destroy()
-    throw error
-  }
 }

@@ -203,7 +203,7 @@ function servingTasks(
   return usable.some(prefers) ? usable.filter(prefers) : usable
 }
 
-function isHealthy({ status }: Task): boolean {
+export function isHealthy({ status }: Task): boolean {
   return status.state === 'running' && status.health !== 'unhealthy'
 }
 

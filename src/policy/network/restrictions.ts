@@ -31,6 +31,19 @@ export function decidingRules<Rule extends NetworkRule>(
   return enforced.length > 0 ? enforced : matching
 }
 
+/**
+ * Returns the rules that refuse a connection between two workloads, or would if they were enforced.
+ * The kernel reaches the same verdict with the sets from `network/policy/address-elements.ts`.
+ */
+export function refusingRules(
+  rules: readonly NetworkRule[],
+  { client, server }: { readonly client: Workload; readonly server: Workload },
+): readonly NetworkRule[] {
+  if (client.kind === server.kind && client.name === server.name) return []
+  const guarding = decidingRules(rules, server, 'from')
+  return guarding.some(({ from }) => isSelected(from, client)) ? [] : guarding
+}
+
 /** Returns the first rule that a node has to enforce in order to run the workload. */
 export function enforcedRule(
   rules: readonly NetworkRule[],
