@@ -89,6 +89,8 @@ export interface StandaloneSettings {
   readonly maskedPaths?: readonly string[] | undefined
   readonly readonlyPaths?: readonly string[] | undefined
   readonly annotations?: Readonly<Record<string, string>> | undefined
+  /** Set by `skein debug`, whose containers may join the PID namespace of a task. */
+  readonly isDebug?: boolean | undefined
   /** Not stored: it is read from the request's `Binds` at each start. */
   readonly relabel?: Relabelling | undefined
 }

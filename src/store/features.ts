@@ -187,6 +187,8 @@ const FIRST_FORMATS = {
   laggingReports: 5,
   /** The store has keys that can deploy given stacks. Older leaders would not restrict them. */
   deployKeys: 5,
+  /** Nodes report debug sessions to the audit log. Older nodes reject such a report. */
+  debugSessions: 5,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

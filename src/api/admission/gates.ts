@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { SwarmError } from '../../base/errors.ts'
 import { admissionRules, admittedPath, readAdmitted } from '../../policy/admission/admitted-file.ts'
-import { POLICY_ID } from '../../store/tables/policy.ts'
+import { POLICY_ID, type AdmissionRules } from '../../store/tables/policy.ts'
 import { requireManager } from '../access/manager.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import type { ApiComponents } from '../components.ts'
@@ -22,17 +22,21 @@ export async function serviceAdmission(
 
 /**
  * Returns the checks for containers and builds, or undefined if there is no admission rule.
+ * The rules in `waived` are not applied.
  * @throws UNAVAILABLE if there are rules that this node cannot read at the moment
  */
 export async function localAdmission(
   components: ApiComponents,
   request: ApiRequest,
+  waived: readonly (keyof AdmissionRules)[] = [],
 ): Promise<LocalAdmission | undefined> {
   const store = components.context()?.store
   const rules = store && admissionRules(store)
   if (store !== undefined && rules !== undefined) {
     const { LocalAdmission } = await import('./local-admission.ts')
-    return new LocalAdmission(components, request, { store, rules })
+    const applied = { ...rules }
+    for (const name of waived) delete applied[name]
+    return new LocalAdmission(components, request, { store, rules: applied })
   }
   const { state } = components.swarm.status()
   if (state === 'inactive' || !existsSync(admittedPath(components.dataDirectory))) return undefined

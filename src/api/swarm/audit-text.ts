@@ -48,6 +48,7 @@ const PAST_TENSE: Readonly<Record<string, string>> = {
   hold: 'held',
   release: 'released',
   'take-over': 'taken over',
+  debug: 'debugged',
 }
 
 /**

@@ -89,7 +89,7 @@ const ADVICE: Readonly<Record<string, Advice>> = {
   'health, cluster, cluster-info, cluster status, swarm status': ['status'],
   'top, top pods, compose top, compose stats, container stats, service stats': ['stats'],
   'top nodes, node stats': ['stats --by node'],
-  'debug, bugreport, diagnostics, operator debug': ['support-bundle'],
+  'bugreport, diagnostics, operator debug': ['support-bundle'],
   'get events, compose events': ['events'],
   'ctx, ctx ls, config get-contexts': ['context ls'],
   'ctx use, context switch, config use-context': ['context use {CONTEXT}'],

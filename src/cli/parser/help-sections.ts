@@ -8,7 +8,7 @@ export const EVERYDAY_COMMANDS =
 export const SECTIONS: Readonly<Record<string, string>> = {
   'Application commands': 'deploy ps logs exec stack service secret config volume network bundle',
   'Monitoring and troubleshooting commands':
-    'status ui explain timeline stats events alert audit inspect port-forward trace doctor support-bundle',
+    'status ui explain timeline stats events alert audit inspect debug port-forward trace doctor support-bundle',
   'Swarm commands': 'machine context node swarm task info system daemon',
   'Security commands': 'key policy trust identity',
   'Image commands':

@@ -106,7 +106,7 @@ export class RunNetworks {
   }> {
     const { network, local } = definition.request
     const shared = {
-      ...(await this.#sharedNamespace('pid', local.processes)),
+      ...(await this.#sharedNamespace('pid', local.processes, local.isDebug)),
       ...(await this.#sharedNamespace('ipc', local.ipc)),
       ...(local.hasHostName === true ? { uts: '' } : {}),
       ...(local.hasHostCgroups === true ? { cgroup: '' } : {}),
@@ -346,13 +346,18 @@ export class RunNetworks {
   async #sharedNamespace(
     kind: string,
     requested: SharedNamespace | undefined,
+    mayJoinTask = false,
   ): Promise<Readonly<Record<string, string>>> {
     if (requested === undefined) return {}
     if (requested === 'host') return { [kind]: '' }
     const owner = this.#components.findOwner(requested.container)
-    if (owner.local !== undefined) return { [kind]: await this.#namespacePath(owner, kind) }
+    if (owner.local !== undefined || mayJoinTask)
+      return { [kind]: await this.#namespacePath(owner, kind) }
     const problem = `container ${owner.name} is a task, so only its network can be joined`
-    throw new SwarmError('FAILED_PRECONDITION', `${problem}; use exec instead of --${kind}`)
+    throw new SwarmError(
+      'FAILED_PRECONDITION',
+      `${problem}; use skein debug or exec instead of --${kind}`,
+    )
   }
 
   async #namespacePath(

@@ -1,8 +1,7 @@
 /** Shows standbys, and serves `skein task`. See docs/internals/features/standbys.md. */
-import { existsSync } from 'node:fs'
-import { join } from 'node:path'
 import type { Agent } from '../../agent/agent.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
+import { addAuditOutbox } from '../../daemon/audit-outbox.ts'
 import type { Feature, FeatureNode } from '../../daemon/feature.ts'
 import type { Loop, LoopHandle } from '../../store/loops/loop.ts'
 import { wantsStandby } from '../../store/specs/standby.ts'
@@ -14,11 +13,9 @@ import type { OverrideComponents } from './routes.ts'
 export const standbys: Feature<OverrideComponents> = {
   routes: [{ areas: ['skein/tasks'], load: async () => (await import('./routes.ts')).routes }],
   open(node) {
-    const { base, options, whileMember } = node
-    const path = join(options.dataDirectory, 'swarm', 'task-commands.json')
     let current: { readonly watch: LoopHandle<PairWatch>; readonly agent: Agent } | undefined
-    const ownNode = whileMember((member, running, agent) => {
-      const { nodeId, store, mesh, loops, proposer } = member
+    const ownNode = node.whileMember((member, running, agent) => {
+      const { store, mesh, loops } = member
       const watch = running.use(loops.add(watchLoop(node, member, agent())))
       mesh.handle(
         SIDES_METHOD,
@@ -26,22 +23,7 @@ export const standbys: Feature<OverrideComponents> = {
       )
       current = { watch, agent: agent() }
       running.defer(() => void (current = undefined))
-      let hasCommands = existsSync(path)
-      const outbox = loops.add({
-        name: 'audit events for task commands',
-        runsOn: 'all',
-        isNeeded: () => hasCommands,
-        async load(context) {
-          const { OverrideOutbox } = await import('./override-outbox.ts')
-          return await OverrideOutbox.open({ ...base, ...context, nodeId, proposer, loops }, path)
-        },
-      })
-      running.use(outbox)
-      const openOutbox: typeof outbox.loaded = () => {
-        hasCommands = true
-        outbox.wake()
-        return outbox.loaded()
-      }
+      const openOutbox = addAuditOutbox(node, member, running, 'task-commands')
       return { store, agent: agent(), openOutbox }
     })
     return {

@@ -1,6 +1,7 @@
 /** The routes that control this node's own tasks. They work on any node, and need no leader. */
 import type { Agent } from '../../agent/agent.ts'
 import type { TakeoverOptions } from '../../agent/standby/interfaces.ts'
+import type { OverrideOutbox } from '../../api/access/override-outbox.ts'
 import type { ApiComponents } from '../../api/components.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
@@ -13,7 +14,6 @@ import { features, requiredRelease } from '../../store/features.ts'
 import { slotName } from '../../store/task-names.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { OwnTaskJson } from './api-types.ts'
-import type { OverrideOutbox } from './override-outbox.ts'
 import { findOwnTask } from './own-task.ts'
 
 const TIMEOUT_SECONDS_MAX = 86_400

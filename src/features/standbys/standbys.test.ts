@@ -29,7 +29,9 @@ import {
 import { testLoops } from '../../store/testing/loops.ts'
 import type { Proposer } from '../../store/transactions/transaction.ts'
 import type { Side } from './methods.ts'
-import { OverrideOutbox } from './override-outbox.ts'
+import { OVERRIDES } from '../../store/audit/override-report.ts'
+import { minimumFormatFor } from '../../store/transactions/transaction-shape.ts'
+import { OverrideOutbox } from '../../api/access/override-outbox.ts'
 import { findOwnTask } from './own-task.ts'
 import { PairWatch } from './pair-watch.ts'
 
@@ -240,6 +242,13 @@ test('a command outlasts a restart without a leader, and is then recorded once',
     await next.stop()
   }
   t.deepEqual(requestIds, [requestIds[0], requestIds[0]])
+})
+
+test('a debug session needs a newer format than the other task commands', (t) => {
+  const formats = OVERRIDES.map((override) =>
+    minimumFormatFor({ type: 'reportOverride', nodeId: 'a', report: { ...REPORT, override } }),
+  )
+  t.deepEqual(formats, [4, 4, 4, 5])
 })
 
 test("a worker reports only its own commands, and they displace no other node's", (t) => {

@@ -214,6 +214,15 @@ export const PROGRAMS = {
     minimum: '2.2',
     carried: ['keepalived'],
   },
+  busybox: {
+    name: 'BusyBox',
+    purpose: 'the default image of skein debug',
+    need: 'optional',
+    files: ['busybox'],
+    packages: everywhere('busybox'),
+    debianField: 'Recommends',
+    carried: ['busybox'],
+  },
   qemu: {
     name: 'QEMU',
     purpose: 'build steps for other architectures',

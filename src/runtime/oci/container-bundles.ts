@@ -183,7 +183,9 @@ export class ContainerBundles implements SecurityCapability {
     const { deviceEdits: edits } = plan
     const added = [...withoutReplaced(edits?.mounts ?? [], [...mounts, ...injected]), ...mounts]
     const devices = await resolveDevices(settingsOf(plan), { edits, user, mounts: added })
-    const init = container.Init ? await initMount(plan.directory, labels?.files) : undefined
+    const init = container.Init
+      ? await initMount(plan.directory, labels?.files, plan.local?.isDebug)
+      : undefined
     const command = commandLine(config, container)
     return {
       plan,

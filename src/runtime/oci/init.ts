@@ -20,11 +20,17 @@ const PT_INTERP = 3
 
 /**
  * Returns a mount that puts an init binary at the same path as Docker does. `label` is the
- * SELinux label of the container's files.
+ * SELinux label of the container's files. `needsOwn` is for a container in a task's PID namespace,
+ * where other init programs would leave their orphans to the task.
  * @throws RUNTIME_FAILED if there is none
  */
-export async function initMount(taskDirectory: string, label?: string): Promise<OciMount> {
-  const installed = PROGRAMS.init.files.map(findFile).find((path) => path !== undefined)
+export async function initMount(
+  taskDirectory: string,
+  label?: string,
+  needsOwn = false,
+): Promise<OciMount> {
+  const candidates = needsOwn ? [] : PROGRAMS.init.files
+  const installed = candidates.map(findFile).find((path) => path !== undefined)
   // SELinux may not let a container start with a program of the host, so it gets a labelled copy.
   const isShared = installed !== undefined && label === undefined
   const source = isShared ? installed : join(taskDirectory, 'init')

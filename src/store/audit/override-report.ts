@@ -1,8 +1,8 @@
-/** A node's report that an operator has held, released or taken over one of its tasks. */
+/** A node's report that an operator has held, released, taken over or debugged one of its tasks. */
 import type { Requester } from '../../identity/requester.ts'
 import { fields, oneOf, textUpTo, type Rule } from '../transactions/shape.ts'
 
-export const OVERRIDES = ['hold', 'release', 'take-over'] as const
+export const OVERRIDES = ['hold', 'release', 'take-over', 'debug'] as const
 
 export type Override = (typeof OVERRIDES)[number]
 

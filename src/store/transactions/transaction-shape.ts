@@ -3,7 +3,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { origin } from '../audit/audit-event.ts'
 import { scalingDecision } from '../audit/scaling-decision.ts'
 import { violationReport } from '../audit/violation-report.ts'
-import { featuresAt } from '../features.ts'
+import { featuresAt, requiredFormat } from '../features.ts'
 import { FIRST_FORMAT } from '../format.ts'
 import type { PlainRecord } from '../plain-value.ts'
 import { fields, identifier, listOf, maybe, natural, oneOf, record, text } from './shape.ts'
@@ -103,6 +103,8 @@ interface EncodedTransaction extends Omit<Transaction, 'actions'> {
 
 /** Returns the oldest format that supports `action`. */
 export function minimumFormatFor(action: Action, tables: TableDefinitions = TABLES): number {
+  if (action.type === 'reportOverride' && action.report.override === 'debug')
+    return requiredFormat('debugSessions')
   const table = 'table' in action ? definitionOf(tables, action.table).since : undefined
   return Math.max(ACTION_SINCE[action.type] ?? FIRST_FORMAT, table ?? FIRST_FORMAT)
 }

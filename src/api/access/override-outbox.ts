@@ -51,7 +51,7 @@ export class OverrideOutbox {
   /** If the outbox is full, it drops the oldest entry, as the audit log would. */
   add(report: OverrideReport): void {
     const { random, log, requestPass } = this.#components
-    log.info({ report }, 'an operator has held, released or taken over a task')
+    log.info({ report }, 'an operator has run a command on a task')
     this.#replace(
       [...this.#entries, { requestId: newIdentifier(random), report }].slice(-OVERRIDE_EVENTS_MAX),
     )
