@@ -70,7 +70,8 @@ test.after.always(() => swarm[Symbol.asyncDispose]())
 
 test('a job deploys with only the key, which its stack file cannot read', async (t) => {
   const file = join(swarm.directory, 'compose.yaml')
-  const web = { image: IMAGE, environment: { LEAK: '${SKEIN_KEY:-unset}' } }
+  const command = ['sh', '-c', 'echo ready; exec serve']
+  const web = { image: IMAGE, command, environment: { LEAK: '${SKEIN_KEY:-unset}' } }
   writeFileSync(file, JSON.stringify({ services: { web } }))
   const env = { SKEIN_KEY: ` ${key}\r\n`, DOCKER_HOST: 'tcp://127.0.0.1:1' }
   const { code, stderr } = await ci(env, 'stack', 'deploy', '-c', file, 'shop')

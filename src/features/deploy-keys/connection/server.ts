@@ -187,13 +187,13 @@ export class KeyServer implements AsyncDisposable {
     }
   }
 
-  /** Ends a session whose client has gone. libp2p does not limit streams that have no protocol. */
+  /** Ends a session once it is disconnected. libp2p does not limit streams without a protocol. */
   async #watch(connection: Connection, { end }: Session): Promise<void> {
     while (await pause(this.#components.clock, NON_MEMBER_CHECK_MS, end.signal)) {
       if (connection.streams.length > API_STREAMS_MAX + NON_MEMBER_STREAMS_MAX) {
         connection.abort(new SwarmError('RESOURCE_EXHAUSTED', 'deploy key: too many streams'))
       }
-      if (connection.status !== 'open') end.abort(new SwarmError('ABORTED', 'the client has gone'))
+      if (connection.status !== 'open') end.abort(new SwarmError('ABORTED', 'it was disconnected'))
     }
   }
 

@@ -103,7 +103,7 @@ export class KeySession {
 
   async #openStream(): Promise<DuplexStream> {
     const clock = this.#clock
-    const subject = `new request (at most ${STREAMS_MAX} can run at once)`
+    const subject = `new request (at most ${STREAMS_MAX} can run concurrently)`
     using timeout = deadline(clock, SILENCE_MS, subject)
     using held = new DisposableStack()
     held.use(await this.#streams.take(timeout.signal))
