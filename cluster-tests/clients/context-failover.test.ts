@@ -102,7 +102,10 @@ test.serial('a context passes over hosts that cannot serve its swarm (long)', as
   await until('the demotion', async () => (await skeinOk(first, 'info')).includes('Manager: false'))
   await expectLast(/it is not a manager/)
   await skeinOk(last, 'network', 'create', '--scope', 'local', 'lan')
-  t.regex((await laptop.type('network rm lan')).stderr, /"lan" is local to ssh:\/\/root@n3/)
+  t.regex(
+    (await laptop.type('network rm lan')).stderr,
+    /"lan" is local to (ssh:\/\/root@n3).*: skein -H \1 network rm lan$/m,
+  )
 
   forgetFailures(laptop)
   first.signal('SIGSTOP')

@@ -1,5 +1,6 @@
 /** Selects the daemon that a command talks to, connects to it and runs the command. */
 import { at } from '../base/assert.ts'
+import { shellWord } from '../base/wording.ts'
 import { ApiClient, ApiError, ConnectionError } from '../client/connection.ts'
 import { isDaemonAbsent, type RequestLine } from '../client/connection-errors.ts'
 import { DEFAULT_CONTEXT, readContexts, suggestContext } from './client/contexts.ts'
@@ -16,6 +17,8 @@ interface Invocation {
   readonly path: string
   readonly command: Command
   readonly args: Arguments
+  /** The words that were parsed into `args`. */
+  readonly words: readonly string[]
 }
 
 type Surroundings = Omit<CommandContext, 'client'>
@@ -54,7 +57,7 @@ export async function connectAndRun(
   using tunnel = await openTunnel(host, command)
   const client = new AdvisingClient(host, name, tunnel?.socketPath)
   client.advise = (error) =>
-    hosts === undefined ? firstStepAdvice(name, context, error) : nodeLocalAdvice(name, hosts)
+    hosts === undefined ? firstStepAdvice(name, context, error) : nodeLocalAdvice(invocation, hosts)
   const exitCode = await runWith(invocation, { ...context, client, login: tunnel?.login })
   if (exitCode === 0) {
     hosts?.rememberFirst({ hasEnteredSwarm: /^swarm (?:init|join|restore)$/.test(name) })
@@ -109,7 +112,7 @@ async function runOnAnyManager(
       : `"${name}" is local to ${client.host}, but`
     const advice = command.startsWith('volume ')
       ? `To choose a node, add --node; see: skein volume ls --all-nodes`
-      : `To use it anyway, run: skein -H ${client.host} ${command} ...`
+      : `To use it anyway, run: ${commandOn(client.host, invocation)}`
     throw new CommandError(`${problem} context "${hosts.name}" means ${hosts.first}. ${advice}`)
   }
   return await runWith(invocation, {
@@ -121,13 +124,21 @@ async function runOnAnyManager(
   })
 }
 
-function nodeLocalAdvice(command: string, hosts: ContextHosts): string | undefined {
+function nodeLocalAdvice(invocation: Invocation, hosts: ContextHosts): string | undefined {
   const other = hosts.ordered().find((host) => host !== hosts.first)
   if (other === undefined) return undefined
   return (
     `This command acts on one machine, so it does not switch to another manager. ` +
-    `To run it on another one, name that: skein -H ${other} ${command} ...`
+    `To run it on another one, name that: ${commandOn(other, invocation)}`
   )
+}
+
+/** Returns the user's command for another host. Secrets must not be copied into a log. */
+function commandOn(host: string, { path, args, words }: Invocation): string {
+  const rest = ['env', 'token', 'opt'].some((flag) => args.has(flag))
+    ? ['...']
+    : words.map(shellWord)
+  return [path.replace(' ', () => ` -H ${shellWord(host)} `), ...rest].join(' ')
 }
 
 /** Helps a user who has neither a local daemon nor a selected swarm. */

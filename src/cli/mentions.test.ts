@@ -70,7 +70,8 @@ function readingsOf({ line, extent }: Mention): string[][] {
   if (second === '0' && (['0', 'help'].includes(first) || groupNamed(first))) return [[]]
   if (first === '0') return Object.keys(GROUPS).map((group) => [group, second ?? '-h', ...rest])
   // A computed word may be a flag, and a sentence may name a flag without its value.
-  const withoutLast = line.endsWith(` ${UNKNOWN}`) && words.length === 3 ? [words.slice(0, 2)] : []
+  const ending = words.length === 3 ? ` ${UNKNOWN}` : ` ${UNKNOWN} ${UNKNOWN}`
+  const withoutLast = line.endsWith(ending) ? [words.slice(0, -1)] : []
   return [words, ...withoutLast, ...(extent === 'whole' ? [] : [[...words, '0']])]
 }
 

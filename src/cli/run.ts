@@ -158,7 +158,7 @@ async function runCommand(
     const isColourDisabled = globals.flag('no-color') || parsed.flag('no-color')
     const hasColours = !isColourDisabled && supportsColour(environment, console.isTerminal)
     return await connectAndRun(
-      { path, command, args: parsed },
+      { path, command, args: parsed, words: args },
       {
         ...cli,
         console: { ...console, hasColours },

@@ -97,7 +97,7 @@ test('a service is not resumed if a slot would start without its data', async (t
   await t.throwsAsync(resume(swarm, saved.id, { 7: 'n1' }), { message: /no volumes for slot 7/ })
   swarm.setAvailability('n1', 'drain')
   const onNew = { [slotOfB]: 'n1' }
-  await t.throwsAsync(resume(swarm, saved.id, onNew), { message: /node new is down, drained/ })
+  await t.throwsAsync(resume(swarm, saved.id, onNew), { message: /node new is down or drained/ })
   swarm.setAvailability('n1', 'active')
   t.deepEqual(swarm.tasks(saved.id), [])
   await resume(swarm, saved.id, onNew)
@@ -199,4 +199,14 @@ test('an invalid label that an older release stored blocks neither a restore nor
   t.throws(() => update({ ...spec, Labels: { 'skein.autoscale': 'yes' } }), {
     code: 'INVALID_ARGUMENT',
   })
+})
+
+test('a service that a constraint keeps from its data is told which one to remove', async (t) => {
+  const saved = await backUp(DATABASE)
+  const Placement = { Constraints: ['node.role!=x', 'node.hostname != b'] }
+  const spec = { ...saved.spec, TaskTemplate: { ...saved.spec.TaskTemplate, Placement } }
+  const swarm = await createSwarm(['a', 'b'])
+  await restore(swarm, { ...saved, spec })
+  const message = /\(skein service update --detach --constraint-rm 'node.hostname != b' db\)/
+  await t.throwsAsync(resume(swarm, saved.id), { message })
 })

@@ -7,6 +7,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { defined } from '../../base/assert.ts'
 import type { SwarmError } from '../../base/errors.ts'
+import { shellWord } from '../../base/wording.ts'
 import { SITE_LABEL } from '../../store/specs/node-labels.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { includes } from '../../store/specs/volume-version.ts'
@@ -16,6 +17,7 @@ import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
 import { isUnchangedCopy } from '../../store/tables/volumes.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
+import { meetsConstraintExpressions } from '../model/constraints.ts'
 import { isEligible } from '../model/eligible-nodes.ts'
 import { serviceError } from '../model/messages.ts'
 import { replicasOf, serviceMode } from '../model/service-mode.ts'
@@ -192,9 +194,12 @@ function pickHome(store: StoreView, service: Service, saved: SavedVolumes, choic
   })
   if (duplicate !== undefined) throw refusal(`several nodes are named ${name};`)
   if (home !== undefined) return home
-  const update = `skein service update --detach --constraint-rm CONSTRAINT ${service.spec.Name}`
-  const problem = `node ${name} is down, drained or excluded by a constraint`
-  throw refusal(`${problem}; make it available, remove the constraint (${update}), or`)
+  const flags = constraintsOf(service.spec)
+    .filter((constraint) => local.some((node) => !meetsConstraintExpressions([constraint], node)))
+    .map((constraint) => `--constraint-rm ${shellWord(constraint)}`)
+  if (flags.length === 0) throw refusal(`node ${name} is down or drained; make it available, or`)
+  const update = `skein service update --detach ${flags.join(' ')} ${service.spec.Name}`
+  throw refusal(`node ${name} is excluded by a constraint; remove that (${update}), or`)
 }
 
 function constraintsOf({ TaskTemplate }: ServiceSpec): readonly string[] {
