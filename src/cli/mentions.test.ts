@@ -130,6 +130,7 @@ test('a suggested command keeps the selected swarm, unless it is for another mac
     'run on n2: skein task take-over web; see: skein* status',
     'if n2 does not need its data, run there: skein volume rm a',
     'on n2, remove it: skein* volume rm --node n2 a',
+    '1. Set the label q=1 on a\n   $ skein* node update --label-add q=1 a',
     'run skein status on another manager',
     '    skein swarm join --token SWMTKN-1-a 10.0.0.1:2377',
     'waiting for skein deploy to fill the volume',
