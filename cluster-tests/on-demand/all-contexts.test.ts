@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { SKEIN, run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import type { SwarmSummary } from '../../src/client/swarm-summary.ts'
+import { Visitor } from '../../src/features/dashboard/server/testing/visitor.ts'
 import { earlierRelease } from '../harness/releases.ts'
 import { Laptop } from '../harness/ssh-hosts.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
@@ -129,6 +130,15 @@ test('no login prompts or outlives the command, whatever its hosts do', async (t
     { Health: 'healthy', Stacks: null },
   ])
   t.false(existsSync(file('asked')))
+  await untilSshEnds()
+
+  const ui = spawn(SKEIN, ['ui'], { env: { ...process.env, ...env } })
+  t.teardown(() => void ui.kill('SIGKILL'))
+  const visitor = await Visitor.signedIn(String(await once(ui.stdout, 'data')))
+  t.regex((await visitor.get('/swarms')).text, /"Context":"jump","Host":"[^"]*","Health":"healthy"/)
+  t.like((await visitor.get('/contexts/last-answers/api/info')).json, { Name: 'n1' })
+  ui.kill('SIGTERM')
+  t.is((await once(ui, 'exit'))[0], 0)
   await untilSshEnds()
 
   saveContexts(laptop, [['silent', 'via-n4']])

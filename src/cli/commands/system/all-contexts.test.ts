@@ -29,7 +29,16 @@ async function setUp(t: ExecutionContext) {
     const lines = out.trim().split('\n')
     return lines.map((line) => JSON.parse(line) as SwarmSummary)
   }
-  return { skein, add, serve, summaries, environment, directory, socket: fixture.socketPath }
+  return {
+    skein,
+    add,
+    serve,
+    summaries,
+    environment,
+    directory,
+    fixture,
+    socket: fixture.socketPath,
+  }
 }
 
 test('without contexts, the local daemon is listed', async (t) => {
@@ -70,4 +79,16 @@ test('silent hosts do not hide the manager that follows them', async (t) => {
   const site = (await summaries()).find(({ Context }) => Context === 'site')
   t.like(site, { Health: 'healthy', Host: `unix://${socket}`, Problem: '' })
   t.deepEqual(site?.Stacks, [])
+})
+
+test("a stack's version is that of its bundle, or else its images' tags", async (t) => {
+  const { skein, add, fixture, socket } = await setUp(t)
+  await add('site', socket)
+  for (const stack of ['shop', 'tools']) {
+    const flags = `--name ${stack}_web --label com.docker.stack.namespace=${stack}`
+    await skein(`-c site service create -d ${flags} web:1`)
+  }
+  const object = { id: 'b'.repeat(25), name: 'shop', version: 12, digest: '', images: [] }
+  await fixture.swarm.proposer.propose([{ type: 'create', table: 'bundles', object }])
+  t.regex((await skein('status --all-contexts')).out, / shop \(bundle 12\), tools \(1\)/)
 })

@@ -1,4 +1,5 @@
 /** Tests `skein ui`, `skein ui token` and the flags of the dashboard's port, without a daemon. */
+import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
@@ -10,6 +11,7 @@ import type { DashboardEndpoint } from '../server/dashboard-port.ts'
 import { DashboardTokens } from '../tokens.ts'
 import { Lazy } from '../../../base/lazy.ts'
 import { until } from '../../../base/testing/until.ts'
+import { nodeDraft } from '../../../store/testing/fixtures.ts'
 import { Visitor } from '../server/testing/visitor.ts'
 import { parseUiPort } from '../../../cli/flags/ui-flags.ts'
 import { run } from '../../../cli/run.ts'
@@ -116,9 +118,8 @@ test('help and completion know both the command and its subcommand', async (t) =
   t.is((await skein('__complete -- ui token --l')).out, '--list\n')
 })
 
-test('a user with read-only access on the node gets the read-only role', async (t) => {
-  const fixture = await manager({ callers: { identify: () => ({ user: 'bob', access: 'read' }) } })
-  t.teardown(() => fixture.close())
+/** Runs `skein ui` until the test ends. Resolves to its link. */
+async function serve(t: ExecutionContext, environment: Record<string, string>): Promise<string> {
   const interrupt = new AbortController()
   let link = ''
   const exited = run(['ui'], {
@@ -128,14 +129,49 @@ test('a user with read-only access on the node gets the read-only role', async (
       write: (text) => (link = text),
       writeError: () => {},
     },
-    environment: { SKEIN_HOST: fixture.socketPath },
+    environment,
     now: () => Date.now(),
     interruption: () => interrupt.signal,
   })
   await Promise.race([exited, until(() => link !== '')])
+  t.teardown(async () => {
+    interrupt.abort()
+    assert.equal(await exited, 0)
+  })
+  return link
+}
+
+test('a user with read-only access on the node gets the read-only role', async (t) => {
+  const fixture = await manager({ callers: { identify: () => ({ user: 'bob', access: 'read' }) } })
+  t.teardown(() => fixture.close())
+  const link = await serve(t, { SKEIN_HOST: fixture.socketPath })
   t.like((await new Visitor(link).signIn()).json, { Role: 'read-only', User: 'bob' })
-  interrupt.abort()
-  t.is(await exited, 0)
+})
+
+test('with several contexts, each request names its swarm and gets the role there', async (t) => {
+  const own = await manager()
+  const other = await manager({ callers: { identify: () => ({ user: 'bob', access: 'read' }) } })
+  t.teardown(() => Promise.all([own.close(), other.close()]).then(() => undefined))
+  const status = { state: 'down', message: 'unhealthy container: hunter2' } as const
+  const object = nodeDraft('lost', { status })
+  await own.swarm.proposer.propose([{ type: 'create', table: 'nodes', object }])
+  const environment = { XDG_CONFIG_HOME: own.components.dataDirectory }
+  for (const [name, { socketPath }] of Object.entries({ own, other })) {
+    await runInProcess(['context', 'create', name, '--host', socketPath], environment)
+  }
+  const visitor = await Visitor.signedIn(await serve(t, environment))
+  t.like((await visitor.get('/contexts/own/session')).json, { Role: 'full', Context: 'own' })
+  const restart = { type: 'restart', service: 'web' }
+  t.is((await visitor.send('POST', '/contexts/other/actions', restart)).status, 403)
+  t.regex((await visitor.send('POST', '/actions', restart)).text, /does not name a context/)
+  t.regex((await visitor.get('/contexts/new/api/info')).text, /did not exist/)
+  const { text } = await visitor.get('/swarms')
+  t.regex(text, /unhealthy container: /)
+  t.notRegex(text, /hunter2/)
+
+  const single = await Visitor.signedIn(await serve(t, { ...environment, SKEIN_CONTEXT: 'own' }))
+  t.like((await single.get('/session')).json, { Context: 'own', Contexts: undefined })
+  t.is((await single.get('/contexts/other/api/info')).status, 404)
 })
 
 test('an older daemon, a missing daemon and an unusable port are explained', async (t) => {
