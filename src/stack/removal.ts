@@ -56,11 +56,12 @@ export async function removeStack(
     context.warn(`Nothing found in stack: ${stack}`)
     return true
   }
-  let failures = 0
   // Remove the services first, because they use the other objects.
-  for (const removals of [services, ...secretsAndConfigs])
-    failures += await removeAll(context, removals)
-  if (!options.detach) await waitForTasks(context, api, stack)
+  let failures = await removeAll(context, services)
+  // The tasks of a service that could not be removed will not stop.
+  const mustWait = !options.detach && failures === 0
+  for (const removals of secretsAndConfigs) failures += await removeAll(context, removals)
+  if (mustWait) await waitForTasks(context, api, stack)
   failures += await removeAll(context, networks)
   return failures === 0
 }
