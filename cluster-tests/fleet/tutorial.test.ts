@@ -11,8 +11,8 @@
  * - apt uses a repository on each machine, and the laptop's ssh accepts new host keys.
  *
  * The test also does what the text asks of the reader: it repeats commands, pastes the ID of a
- * snapshot, and switches node1 off and on. While node1 is off, it runs the script of the guide to
- * deploying from CI, in a folder that has only the files that belong in Git.
+ * snapshot, and switches node1 off and on. While node1 is off, it deploys a second stack with
+ * the key of the CI guide, in a folder that has only the files that belong in Git.
  */
 import test from 'ava'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
@@ -91,14 +91,9 @@ serial('the database gets a copy, and a backup on the server', async (t) => {
   t.regex(await fleet.machine(3).run('ls ~admin/notes-backups/snapshots'), /^\w{64}$/m)
 })
 
-serial('the managers get an account for CI', async (t) => {
+serial('CI gets a key', async (t) => {
   await reader.follow(CI_GUIDE, '1.')
-  t.is(
-    await reader.run(
-      'ssh -i ci-key -F none -o UserKnownHostsFile=ci-known-hosts ci@198.51.100.1 id -Gn',
-    ),
-    'ci skein\n',
-  )
+  t.regex(await reader.run('skein key ls'), /^ci +shop .*port=8080/m)
 })
 
 serial('the app and the laptop keep working when the first manager dies', async (t) => {
@@ -124,58 +119,52 @@ serial('a restore brings back the deleted note', async (t) => {
   t.is(outputs.at(-1), FIRST_NOTE)
 })
 
-/** Runs the script as a CI job would: with its variables, the system's ssh and an empty home. */
-function runJob(args: string, variables = ''): Promise<Result> {
-  const job = [
-    'HOME=$PWD/runner PATH=$PWD/runner:/usr/bin:/bin DB_PASSWORD=changeme',
-    'MANAGERS="ci@198.51.100.1 ci@198.51.100.2 ci@198.51.100.3" SSH_KEY="$(cat ci-key)"',
-    'SSH_KNOWN_HOSTS="$(cat ci-known-hosts)" BACKUP_SETTINGS="$(cat backup.env)"',
-  ]
-  return reader.try(`env -i --chdir checkout ${job.join(' ')} ${variables} sh deploy.sh ${args}`)
+/** Deploys the tutorial's first project as a CI job would: with its variables and an empty home. */
+function runJob(args = ''): Promise<Result> {
+  const job = 'HOME=$PWD/runner PATH=$PWD/runner DB_PASSWORD=changeme SKEIN_KEY="$(cat ci-key)"'
+  return reader.try(`env -i --chdir checkout ${job} skein deploy ${args}`)
 }
 
-const request = (): Promise<string> => reader.run(`curl --fail https://${DOMAIN}/`)
+const request = (data = ''): Promise<string> =>
+  reader.run(`curl --fail ${data} http://198.51.100.2:8080/`)
 
-serial('a CI job previews and deploys a change while the first manager is down', async (t) => {
-  await reader.follow(CI_GUIDE, '2.')
-  await reader.run(
-    'mkdir checkout runner && cp *.yaml *.sql *.js deploy.sh checkout && ln -s ~/bin/skein runner',
-  )
-  await reader.run(`echo 'alter table notes add if not exists due date;' >>checkout/schema.sql`)
-  const preview = await runJob('--dry-run=true')
-  t.is(preview.status, 0)
-  t.regex(preview.stdout, /notes_migrate/)
-  t.is(await request(), FIRST_NOTE)
+serial('a CI job previews and deploys a stack while the first manager is down', async (t) => {
+  await reader.run('mkdir checkout runner && cp *.sql *.js checkout && ln -s ~/bin/skein runner')
+  const update = 'update_config: {order: start-first, failure_action: rollback, monitor: 10s}'
+  await reader.run(`sed 's/^name: notes/name: shop/' compose.yaml >checkout/compose.yaml`)
+  await reader.run(`echo 'services: {web: {deploy: {${update}}}}' >checkout/compose.override.yaml`)
+  const refusal = await runJob()
+  t.is(refusal.status, 1)
+  const grants = refusal.stderr.match(/skein key update .*/g) ?? []
+  t.regex(grants.join(), /volume=shop_db.*image=oven\/bun/)
+  for (const command of grants) await reader.run(command)
 
-  const deployment = await runJob('--dry-run=false')
+  const preview = await runJob('--dry-run')
+  t.is(preview.status, 10)
+  t.regex(preview.stdout, /shop_migrate/)
+  const deployment = await runJob()
   t.is(deployment.status, 0)
-  t.regex(await request(), /"Buy milk".*"due":null/)
-  t.notRegex(JSON.stringify([preview, deployment]), /changeme|PRIVATE KEY/)
-  t.regex(await reader.run('skein audit'), /\bci\b.*notes_migrate/)
+  t.is(await request(`--data 'Buy milk'`), FIRST_NOTE)
+  t.notRegex(JSON.stringify([preview, deployment]), /changeme/)
+  t.regex(await reader.run('skein audit'), /key:ci.*shop_migrate/)
 })
 
-serial('a CI job fails on a wrong host key, a failed migration and a rollback', async (t) => {
-  const unknownHost = await runJob(
-    '',
-    'MANAGERS=ci@198.51.100.2 SSH_KNOWN_HOSTS="198.51.100.2 $(cat ci-key.pub)"',
-  )
-  t.is(unknownHost.status, 1)
-  t.regex(unknownHost.stderr, /host key/i)
-
-  const tasks = await tasksOf('notes_web', 'ID')
+serial('a CI job fails on a failed migration and on a rollback', async (t) => {
+  const tasks = await tasksOf('shop_web', 'ID')
   await reader.run(`echo 'throw new Error("broken release")' >checkout/server.js`)
   await reader.run(`echo 'delete from notes; select nonsense;' >checkout/schema.sql`)
-  const migration = await runJob('')
+  const migration = await runJob()
   t.is(migration.status, 1)
   t.regex(migration.stderr, /column "nonsense" does not exist/)
-  t.is(await tasksOf('notes_web', 'ID'), tasks)
+  t.is(await tasksOf('shop_web', 'ID'), tasks)
 
   await reader.run('cp schema.sql checkout')
-  const update = await runJob('')
+  const update = await runJob()
   t.is(update.status, 1)
   t.regex(update.stderr, /roll(?:ed )?back/)
   t.regex(update.stderr, /broken release/)
   t.regex(await request(), /Buy milk/)
+  await reader.run('skein stack rm shop')
 })
 
 serial('the first manager returns, and the database stays on its new node', async (t) => {

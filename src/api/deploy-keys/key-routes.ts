@@ -14,10 +14,12 @@ import { volumeNames } from '../../policy/deploy-keys/key-mounts.ts'
 import type { KeyScope } from '../../policy/deploy-keys/key-scope.ts'
 import { assertStacksConfined } from '../../policy/deploy-keys/profile.ts'
 import type { CatalogueImage } from '../images/catalogue-json.ts'
+import type { ImageInspectJson } from '../images/image-json.ts'
 import { findSecretOrConfig, findService, findTask } from '../lookup.ts'
 import type { NetworkJson } from '../networks/network-json.ts'
 import type { StatusReport } from '../problems/status-report.ts'
 import type { SecretOrConfigJson } from '../secrets/secret-json.ts'
+import { IMAGE_ID } from '../services/image-pin.ts'
 import type { ServiceJson } from '../services/service-json.ts'
 import type { TaskJson } from '../services/task-json.ts'
 import type { VolumeListJson } from '../volumes/location-json.ts'
@@ -69,6 +71,11 @@ const usableNetwork: Check = ({ scope }, request) => {
 }
 
 const usableImage: Check = (access, request) => access.admitImageUse(parameter(request, 'name'))
+
+/** A client inspects what it has built by its ID. The response then shows whose image it is. */
+const usableImageOrId: Check = (access, request) => {
+  if (!IMAGE_ID.test(parameter(request, 'name'))) usableImage(access, request)
+}
 
 function usableImages(key: string): Check {
   return (access, { query }) => {
@@ -176,7 +183,7 @@ const RULES: Readonly<Record<string, Rule>> = {
   'POST /skein/packs/import': OPEN,
   'POST /skein/packs/prepare': { checks: [usableImages('image')] },
   'GET /images/get': { checks: [usableImages('names')] },
-  'GET /images/{name*}/json': { checks: [usableImage] },
+  'GET /images/{name*}/json': { checks: [usableImageOrId], view: imageView },
   'GET /distribution/{name*}/json': { checks: [usableImage] },
   'GET /skein/images': { view: imagesView },
 
@@ -258,6 +265,13 @@ function volumesView({ scope }: KeyAccess, list: VolumeListJson): VolumeListJson
       isUsable(scope, 'volume', volume) || volume.Services.some((name) => names.has(name)),
   )
   return { ...list, Volumes }
+}
+
+function imageView(access: KeyAccess, image: ImageInspectJson): ImageInspectJson {
+  const RepoTags = image.RepoTags.filter((tag) => access.mayUseImage(tag))
+  if (RepoTags.length === 0 && image.RepoTags.length > 0) throw notFound(access.scope, 'image')
+  const RepoDigests = image.RepoDigests.filter((digest) => access.mayUseImage(digest))
+  return { ...image, RepoTags, RepoDigests }
 }
 
 function imagesView(access: KeyAccess, images: readonly CatalogueImage[]): CatalogueImage[] {

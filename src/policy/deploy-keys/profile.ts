@@ -16,7 +16,7 @@ import type { Labels, NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts
 import { ENCRYPTED_OPTION } from '../../store/tables/networks.ts'
 import { runtimeFor } from '../../store/tables/node-runtimes.ts'
 import { fieldName, taskTraits } from '../admission/task-traits.ts'
-import type { Trait } from '../admission/traits.ts'
+import { privilegedTraits, type Trait } from '../admission/traits.ts'
 import { isHostAccess, portName } from './grants.ts'
 import { imageUseExcesses } from './key-images.ts'
 import { mountExcesses } from './key-mounts.ts'
@@ -47,11 +47,15 @@ export function serviceExcesses(scope: KeyScope, spec: ServiceSpec): Excess[] {
   const traits = taskTraits({
     kind: 'service',
     spec: rest,
-    access: { ...access, devices: [] },
+    access: { ...access, devices: [], isPrivileged: false },
     isOnHostNetwork: attachmentsOf(spec).some(({ Target }) => Target === 'host'),
   })
   return [
-    ...traits.flatMap((trait) => traitExcesses(scope, trait)),
+    // The other traits of privileged mode would only repeat the first.
+    ...(access.isPrivileged === true ? privilegedTraits(fieldName('service', 'privileged')) : [])
+      .slice(0, 1)
+      .concat(traits)
+      .flatMap((trait) => traitExcesses(scope, trait)),
     ...(access.devices ?? []).map(({ source }) => ({
       field: fieldName('service', 'devices'),
       subject: `the device ${source}`,
