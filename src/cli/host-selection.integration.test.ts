@@ -67,6 +67,8 @@ const ARGUMENTS: Readonly<Record<string, string>> = {
   'identity update': '--trust-domain x',
   import: file,
   'image import': file,
+  'key create': 'x --stack x',
+  'key update': 'x --allow port=80',
   load: `-i ${file}`,
   'image load': `-i ${file}`,
   login: '-u x -p x localhost',
