@@ -58,6 +58,9 @@ test.before(async () => {
   await create('ledger', `--network back ${far}`)
   await create('sick', `--network front --health-cmd false --health-start-period 1h ${far}`)
   await swarm.untilRunning(manager, 4, 120_000)
+  await until('sick to start', async () =>
+    (await skeinOk(manager, 'service', 'ps', 'sick')).includes('Starting'),
+  )
   await until('web to reach db', () => connects('db:80'))
 })
 
