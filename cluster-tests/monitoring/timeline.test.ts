@@ -56,7 +56,7 @@ test('deployments and crashes outlast a restart, and a killed worker causes an a
   )
   const input = await run(`swarm backup --quiet ${backup}`)
   await run('stack rm s')
-  execFileSync(SKEIN, ['--host', manager.host, 'swarm', 'restore', backup], { input })
+  execFileSync(SKEIN, ['--host', `unix://${manager.socket}`, 'swarm', 'restore', backup], { input })
   await run('volume create data')
   await run(`volume backup --output ${archive} data`)
   await run('volume rm data')
