@@ -1,4 +1,7 @@
 /** What an operator sees and does at a site with a standby, with and without a quorum. */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { ExecutionContext } from 'ava'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import type { Machine } from '../harness/machine.ts'
@@ -29,6 +32,23 @@ async function createPair(site: Site): Promise<[Machine, Machine]> {
   return [site.machine(primary), site.machine(standby)]
 }
 
+/** Runs the commands that must find `db` on a machine that has taken it over without a leader. */
+async function useLocalTask(t: ExecutionContext, site: Site, machine: Machine): Promise<void> {
+  await run(machine, 'kill db')
+  await untilShows(machine, 'exec db env', `NODE=${machine.name}`)
+  const [container] = site.containers('db')
+  t.is((await run(machine, 'inspect --type container --format {{.Id}} db')).trim(), container?.task)
+  for (const target of ['db', 'db.1']) {
+    const checked = await machine.call('POST', `/skein/port-forward/${target}/check`)
+    t.deepEqual(checked, { Task: 'db.1', Node: machine.name })
+  }
+  t.regex(await run(machine, 'stats --no-stream db'), /^db /m)
+  const archive = join(site.directory, 'data.tar')
+  await run(machine, 'exec db touch /data/taken-over')
+  await run(machine, `volume backup --output ${archive} data`)
+  t.true(readFileSync(archive).includes('taken-over'))
+}
+
 test('workers without an uplink hand over and hold a task, and report that later', async (t) => {
   await using site = await Site.formed({ size: 2, role: 'worker' })
   const [first, second] = await createPair(site)
@@ -46,6 +66,7 @@ test('workers without an uplink hand over and hold a task, and report that later
   await run(second, 'task release db')
   await untilShows(second, 'exec db.1 env', `NODE=${second.name}`)
   await run(second, 'logs db')
+  await useLocalTask(t, site, second)
 
   site.setUplink('up')
   await site.untilOutput(/task db\.1 released/, 'audit')
@@ -68,6 +89,8 @@ test('a manager without a quorum shows its standby as the running task', async (
   t.regex(await run(second, 'events --since 1h --until 0s'), /primary\.new=/)
   await run(second, 'exec db env')
   await run(second, 'service logs db')
+  await useLocalTask(t, site, second)
+  t.regex(await run(second, 'volume ls --all-nodes'), new RegExp(`data +${second.name} +live`))
   await first.start()
   await untilShows(first, 'status', `running on ${second.name}; standby on ${first.name}: ready`)
   await untilShows(first, 'status --check', '1/1 converged')

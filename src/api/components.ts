@@ -1,4 +1,5 @@
 /** The components that the API's routes use. `daemon/` supplies them. */
+import type { StoreView } from '../store/view.ts'
 import type { Duplex } from 'node:stream'
 import type { Stacks } from './stacks/interfaces.ts'
 import type { LocalNetworks } from '../network/local/local-network.ts'
@@ -74,6 +75,8 @@ export interface ApiComponents extends BaseComponents {
   readonly features: readonly ApiFeature[]
   readonly swarm: SwarmControl
   context(): SwarmContext | undefined
+  /** The store with the task states that are not committed yet. Use it to find running tasks. */
+  observed?(): StoreView | undefined
   /**
    * Calls `listener` after each commit to this node's replica, even if the node joins a swarm only
    * later. Returns a function that unsubscribes.

@@ -98,6 +98,10 @@ interface ContainerRelayComponents {
   /** Returns undefined if this node is not in a swarm. */
   mesh(): Pick<Mesh, 'openStream'> | undefined
   isManager(): boolean
+  /** The store with the task states that are not committed yet. */
+  observed?(): StoreView | undefined
+  /** Whether a node is unreachable while there is no leader to replace its tasks. */
+  hasLostContact?(nodeId: string): boolean
   readonly shown?: TaskFilter
 }
 
@@ -122,8 +126,8 @@ export class ContainerRelay implements RemoteContainers {
   }
 
   find(reference: string): { readonly id: string; readonly nodeId: string } | undefined {
-    const context = this.#components.context()
-    const task = context && resolveTask(context.store, reference, this.#components.shown)
+    const store = this.#components.observed?.() ?? this.#components.context()?.store
+    const task = store && resolveTask(store, reference, this.#components)
     return task && { id: task.id, nodeId: task.nodeId }
   }
 
@@ -164,10 +168,15 @@ export class ContainerRelay implements RemoteContainers {
 /**
  * Resolves a container reference to a task. Accepts a task ID or ID prefix, a task name with or
  * without the ID (`web.1`), or the name or `container_name` of a service that has one task.
+ * Tasks on nodes with which contact is lost count only if there are no others.
  * @throws INVALID_ARGUMENT if the service has several running tasks
  * @throws FAILED_PRECONDITION if several services have the `container_name`
  */
-function resolveTask(store: StoreView, reference: string, shown?: TaskFilter): Task | undefined {
+function resolveTask(
+  store: StoreView,
+  reference: string,
+  components: Pick<ContainerRelayComponents, 'shown' | 'hasLostContact'>,
+): Task | undefined {
   const name = reference.replace(/^\//, '')
   const parts = name.split('.')
   // The name that a service has in its Compose file may contain dots.
@@ -184,10 +193,12 @@ function resolveTask(store: StoreView, reference: string, shown?: TaskFilter): T
   const isMatch = (task: Task): boolean =>
     task.id.startsWith(id) &&
     (slotOrNode === undefined || slotOrNode === (task.slot > 0 ? String(task.slot) : task.nodeId))
-  const matches = shownTasks(store.find('tasks', 'serviceId', service.id), shown)
+  const matches = shownTasks(store.find('tasks', 'serviceId', service.id), components.shown)
     .filter((task) => task.nodeId !== '' && (isMatch(task) || hasFullName(task, name)))
     .toSorted((a, b) => b.meta.createdVersion - a.meta.createdVersion)
-  const running = matches.filter((task) => !isTerminal(task.status.state) && !awaitsHandover(task))
+  const live = matches.filter((task) => !isTerminal(task.status.state) && !awaitsHandover(task))
+  const reachable = live.filter(({ nodeId }) => components.hasLostContact?.(nodeId) !== true)
+  const running = reachable.length > 0 ? reachable : live
   if (slotOrNode === undefined && running.length > 1) {
     const names = running.map((task) => `${task.serviceName}.${task.slot || task.nodeId}`)
     const message = `service ${name} has several containers: use one of ${names.join(', ')}`

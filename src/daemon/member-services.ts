@@ -46,6 +46,8 @@ import { swarmSites } from '../node/images/swarm-sites.ts'
 import { networkPolicyHook } from '../node/network/network-policy.ts'
 import type { RuleCount } from '../network/policy/policy-reconciler.ts'
 import { MeshPeerLinks } from '../node/network/peer-links.ts'
+import { observedView } from '../store/observed-view.ts'
+import type { StoreView } from '../store/view.ts'
 import { TaskSharing } from '../node/network/task-sharing.ts'
 import { LazyRefusals } from '../policy/lazy-refusals.ts'
 import { createStartGate, reportVolumes } from './wiring/volumes.ts'
@@ -94,6 +96,8 @@ export interface MemberServicesComponents extends BaseComponents, CleanUpCompone
  */
 export class MemberServices implements AttachedServices {
   readonly agent: Agent
+  /** The store with the task states that this node and its reachable peers have not committed. */
+  readonly observed: StoreView
   readonly logs: SwarmLogReader
   readonly #taskHooks: readonly MemberTaskHook[]
   readonly refusals: LazyRefusals
@@ -136,7 +140,6 @@ export class MemberServices implements AttachedServices {
       ownTasks: () => this.agent.tasks(),
       settleNetwork: (signal) => this.settleNetwork(signal),
     })
-    this.logs = new SwarmLogReader({ store, agent: this.agent, mesh, clock }, { nodeId })
     this.#logServer = new LogServer({ agent: this.agent })
     mesh.handleStream(LOGS_METHOD, (header, stream) => this.#logServer.serve(header, stream))
     this.#imageLoop = imageReplicationLoop(
@@ -147,6 +150,9 @@ export class MemberServices implements AttachedServices {
       mesh.openStream(to, DIAL_METHOD, request, { signal }),
     )
     this.#sharing = new TaskSharing({ ...shared, mesh, raft, ownTasks: this.agent }, { nodeId })
+    this.observed = observedView(store, this.agent, this.#sharing.view)
+    const logSources = { store: this.observed, agent: this.agent, mesh, clock }
+    this.logs = new SwarmLogReader(logSources, { nodeId })
     this.#dialServer = new DialServer({ store: this.#sharing.view, clock }, { nodeId })
     mesh.handleStream(DIAL_METHOD, (header, stream) => this.#dialServer.serve(header, stream))
     const networkComponents = {

@@ -2,6 +2,7 @@
  * Finds the nodes and tasks whose stored state cannot be trusted. Only a leader marks a node as
  * down, so without one, a dead node stays ready in the replica and its tasks stay running.
  */
+import type { ApiComponents } from '../components.ts'
 import type { SwarmControl } from '../../cluster/interfaces.ts'
 import {
   countsAsRunning,
@@ -18,6 +19,14 @@ export type Contact = Pick<SwarmControl, 'freshness' | 'reachability'>
 
 export function hasLostContact(swarm: Contact, nodeId: string): boolean {
   return !swarm.freshness().isCurrent && swarm.reachability(nodeId) !== 'reachable'
+}
+
+/** Returns the store for listing tasks. While there is a leader, all nodes list the same. */
+export function listedStore(
+  components: Pick<ApiComponents, 'swarm' | 'observed'>,
+  store: StoreView,
+): StoreView {
+  return components.swarm.freshness().isCurrent ? store : (components.observed?.() ?? store)
 }
 
 export function isNodeUnknown(swarm: Contact, { id, status }: Node): boolean {

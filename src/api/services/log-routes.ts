@@ -20,7 +20,7 @@ import { fittedName } from '../../store/specs/object-names.ts'
 
 type Components = Pick<
   ApiComponents,
-  'swarm' | 'context' | 'containers' | 'operations' | 'logs' | 'features'
+  'swarm' | 'context' | 'observed' | 'containers' | 'operations' | 'logs' | 'features'
 >
 
 export function logRoutes(components: Components): readonly Route[] {
@@ -33,7 +33,8 @@ export function logRoutes(components: Components): readonly Route[] {
     }),
     route('GET', '/tasks/{id}/logs', 'read', async (request) => {
       const { store } = requireManager(components)
-      const task = findTask(store, parameter(request, 'id'), await currentTaskFilter(components))
+      const view = components.observed?.() ?? store
+      const task = findTask(view, parameter(request, 'id'), await currentTaskFilter(components))
       return await taskLogs(components, request, { target: { taskId: task.id }, spec: task.spec })
     }),
     skeinRoute('GET /skein/stacks/{name}/logs', 'read', (request) => {

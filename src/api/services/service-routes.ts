@@ -61,7 +61,7 @@ import { generateServiceName } from './service-name.ts'
 import { assertValidWasmService } from './wasm-services.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { SCHEDULE_LABEL, SCHEDULE_OFF, cronExpression } from '../../store/specs/job-schedule.ts'
-import { knownCounts } from '../nodes/lost-contact.ts'
+import { knownCounts, listedStore } from '../nodes/lost-contact.ts'
 import { hasSameContainerName, isUnchangedJob, isUnchangedService } from './unchanged-services.ts'
 import { standbyWarnings } from '../../control/volumes/standby-rules.ts'
 import { currentTaskFilter } from '../standbys/standby-view.ts'
@@ -90,7 +90,7 @@ export function serviceRoutes(components: ApiComponents): readonly Route[] {
 }
 
 async function list(components: ApiComponents, request: ApiRequest): Promise<Reply> {
-  const { store } = requireManager(components)
+  const store = listedStore(components, requireManager(components).store)
   const filters = Filters.parse(request.query, SERVICE_FILTERS)
   filters.requireOneOf('mode', ['replicated', 'global', 'replicated-job', 'global-job'])
   const shown = await currentTaskFilter(components)

@@ -14,7 +14,7 @@ import { jsonList } from '../../http/json-list.ts'
 import { json, type Reply } from '../../http/reply.ts'
 import { parameter, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
-import { isTaskUnknown } from '../nodes/lost-contact.ts'
+import { isTaskUnknown, listedStore } from '../nodes/lost-contact.ts'
 import { currentTaskFilter } from '../standbys/standby-view.ts'
 import { shownTasks } from '../../store/specs/standby.ts'
 
@@ -35,7 +35,10 @@ export function taskRoutes(components: ApiComponents): readonly Route[] {
     route('GET', '/tasks', 'read', (request) => list(components, request)),
     route('GET', '/tasks/{id}', 'read', async (request) => {
       const { store } = requireManager(components)
-      const task = findTask(store, parameter(request, 'id'), await currentTaskFilter(components))
+      const id = parameter(request, 'id')
+      // Logs can name a local successor before the loss of the leader has been noticed.
+      const view = store.get('tasks', id) ? listedStore(components, store) : components.observed?.()
+      const task = findTask(view ?? store, id, await currentTaskFilter(components))
       const toJson = await taskFormatter(components, request, [task])
       return json(toJson(task))
     }),
@@ -60,7 +63,8 @@ async function list(components: ApiComponents, request: ApiRequest): Promise<Rep
     filters.prefix('name', taskName(numberedFor(request, task))) &&
     matches(store, task, filters)
   const shown = await currentTaskFilter(components)
-  const tasks = shownTasks(candidateTasks(store, { services, nodes }), shown).filter(isSelected)
+  const candidates = candidateTasks(listedStore(components, store), { services, nodes })
+  const tasks = shownTasks(candidates, shown).filter(isSelected)
   // The docker CLI has no column for progress except ERROR. Other clients would take it for a
   // failure there.
   const isNotice = request.userAgent.startsWith('Docker-Client/')

@@ -3,6 +3,7 @@ import { json } from '../../http/reply.ts'
 import { flag, parameter } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../components.ts'
+import { currentTaskFilter } from '../standbys/standby-view.ts'
 import { onAnyNode } from './any-node.ts'
 import type { LocationsJson } from './location-json.ts'
 import { describeVolumes, takeInventory } from './node-inventory.ts'
@@ -33,7 +34,8 @@ async function findLocations(components: ApiComponents, name: string): Promise<L
   const volume = await volumes.find(name)
   const [disk] = await describeVolumes(components, volume === undefined ? [] : [volume])
   const { store, nodeId = '' } = components.context() ?? {}
-  const facts = (store && volumeFacts(store).get(name)) ?? []
+  const shown = await currentTaskFilter(components)
+  const facts = (store && volumeFacts(store, shown).get(name)) ?? []
   const { controlAvailable, state } = swarm.status()
   return {
     NodeID: nodeId,

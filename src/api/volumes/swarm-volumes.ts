@@ -10,6 +10,7 @@ import { flag, readBody, type ApiRequest } from '../../http/request.ts'
 import { findNode } from '../lookup.ts'
 import { relayToNode } from '../nodes/node-requests.ts'
 import type { ApiComponents } from '../components.ts'
+import { currentTaskFilter } from '../standbys/standby-view.ts'
 import { StatsScope } from '../stats/stats-scope.ts'
 import { VOLUME_ROLES, type ListedVolumeJson, type VolumeListJson } from './location-json.ts'
 import { MEASURING_MS, inventorySchema, takeInventory } from './node-inventory.ts'
@@ -39,7 +40,7 @@ export async function listSwarmVolumes(
   const inventories = responses.map(({ node, value }) => {
     return [node.id, new Map(value.Volumes.map((volume) => [volume.Name, volume]))] as const
   })
-  const facts = volumeFacts(store)
+  const facts = volumeFacts(store, await currentTaskFilter(components))
   const names = new Set([...facts.keys(), ...inventories.flatMap(([, all]) => [...all.keys()])])
   const volumes = [...names].toSorted(byName).flatMap((name) => {
     const known = facts.get(name) ?? []

@@ -4,10 +4,10 @@ import { UNKNOWN_TIME_MS } from '../../control/volumes/lagging-reports.ts'
 import { hasStarted, localMounts, volumeNames } from '../../control/model/task-volumes.ts'
 import { nameBeforeKept } from '../../store/specs/local-volume.ts'
 import type { SlotVolumes, VolumeLocation } from '../../store/tables/slot-volumes.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { isTerminal, slotKey, type Task } from '../../store/tables/tasks.ts'
 import type { StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
-import { shownTasks } from '../../store/specs/standby.ts'
+import { findPair, shownTasks, type TaskFilter } from '../../store/specs/standby.ts'
 import { siteOfSlot, slotsAt } from '../../control/model/site-slots.ts'
 
 /** How strongly a volume is tied to a service. The volumes with the lowest rank are live. */
@@ -41,11 +41,14 @@ export type VolumeFact = VolumeOnNode &
   )
 
 /** Returns the facts by volume name. Of two facts about a copy, the first is more reliable. */
-export function volumeFacts(store: StoreView): ReadonlyMap<string, readonly VolumeFact[]> {
+export function volumeFacts(
+  store: StoreView,
+  shown?: TaskFilter,
+): ReadonlyMap<string, readonly VolumeFact[]> {
   const facts = [
     ...store.list('volumes').flatMap((volume) => reportFacts(store, volume)),
-    ...store.list('slotVolumes').flatMap((record) => slotFacts(store, record)),
-    ...shownTasks(store.list('tasks')).flatMap((task) => taskFacts(store, task)),
+    ...store.list('slotVolumes').flatMap((record) => slotFacts(store, record, shown)),
+    ...shownTasks(store.list('tasks'), shown).flatMap((task) => taskFacts(store, task)),
   ]
   // A removed node matters only while a service waits for its data.
   const relevant = facts.filter((fact) => {
@@ -74,8 +77,25 @@ function volumesAt({ volumes, nodeId, hostname }: VolumeLocation): VolumeOnNode[
   return volumes.map((name) => ({ name, nodeId, hostname }))
 }
 
-function slotFacts(store: StoreView, record: SlotVolumes): VolumeFact[] {
-  const { current, abandoned, renamed = [], copies = [], slot } = record
+/** A standby takes over without a leader, which the record shows only later. */
+function currentLocation(
+  store: StoreView,
+  record: SlotVolumes,
+  shown?: TaskFilter,
+): VolumeLocation {
+  const { current } = record
+  const nodeId = findPair(store, record)?.standbyNodeId
+  if (nodeId === undefined) return current
+  const tasks = shownTasks(store.find('tasks', 'slot', slotKey(record)), shown)
+  const hasTakenOver = tasks.some(
+    (task) => task.nodeId === nodeId && !isTerminal(task.status.state),
+  )
+  return hasTakenOver ? { ...current, nodeId } : current
+}
+
+function slotFacts(store: StoreView, record: SlotVolumes, shown?: TaskFilter): VolumeFact[] {
+  const { abandoned, renamed = [], copies = [], slot } = record
+  const current = currentLocation(store, record, shown)
   const service = store.get('services', record.serviceId)
   const spec = service?.spec
   const site = service && siteOfSlot(store, service, slot)

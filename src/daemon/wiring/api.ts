@@ -30,6 +30,7 @@ import { guardMemory } from './memory.ts'
 import { openSurvey } from './survey.ts'
 import { openUsage } from './usage.ts'
 import type { OpenFeature } from '../feature.ts'
+import { hasLostContact } from '../../api/nodes/lost-contact.ts'
 import { standbyView } from '../../api/standbys/standby-view.ts'
 
 type DaemonApi = ApiComponents & { readonly stacks: LazyStacks }
@@ -122,6 +123,7 @@ export function buildApiComponents(
     logs: { read: (...request) => memberLogs(node).read(...request) },
     refusals: { record: (refusal) => swarm.attachment?.refusals.record(refusal) },
     context: () => swarm.member?.context,
+    observed: () => swarm.attachment?.observed,
     onCommit: (listener) => swarm.onCommit(listener),
     settings: {
       imageRates: (options.imageRates ?? []).map(({ text }) => text),
@@ -164,6 +166,8 @@ function buildContainerComponents(
     lifecycle: standaloneContainers,
     remoteContainers: new ContainerRelay({
       context: () => swarm.member?.context,
+      observed: () => swarm.attachment?.observed,
+      hasLostContact: (nodeId) => hasLostContact(swarm, nodeId),
       mesh: () => swarm.member?.mesh,
       shown: (task) => standbyView({ features }).shown(task),
       isManager: () => swarm.status().controlAvailable,

@@ -41,13 +41,17 @@ export class MemberTracer {
    * Ends when the task has ended or the service has been removed.
    * @throws FAILED_PRECONDITION if none of the tasks can be traced; the reason of `signal`
    */
-  trace(target: TraceTarget, signal: AbortSignal): AsyncIterable<TraceRecord> {
+  trace(
+    target: TraceTarget,
+    signal: AbortSignal,
+    store = this.#components.store,
+  ): AsyncIterable<TraceRecord> {
     const openNode = (nodeId: string, control: TraceControl): AsyncIterable<Report> =>
       nodeId === this.#nodeId
         ? this.#local.trace(nodeId, target, control)
         : this.#traceRemote(nodeId, target, control)
     const cancelled = AbortSignal.any([signal, this.#closing.signal])
-    return new SwarmTrace({ ...this.#components, openNode }, target, cancelled).run()
+    return new SwarmTrace({ ...this.#components, store, openNode }, target, cancelled).run()
   }
 
   serve(target: TraceTarget, stream: Duplex): Promise<void> {

@@ -87,7 +87,11 @@ export function correctedTasks(
       corrected.set(task.id, task)
     if (!isTerminal(task.status.state) || isTerminal(stored.desiredState)) continue
     const successor = findSuccessor(store, stored, reported)
-    if (successor !== undefined && hasStarted(successor)) corrected.set(successor.id, successor)
+    if (successor === undefined || !hasStarted(successor)) continue
+    // Commands show the newest task of a slot as the current one.
+    const meta = { ...stored.meta, createdVersion: stored.meta.createdVersion + 1 }
+    corrected.set(task.id, { ...task, desiredState: 'shutdown' })
+    corrected.set(successor.id, { ...successor, meta })
   }
   return corrected
 }
