@@ -5,7 +5,7 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 import test from 'ava'
-import { skeinOk, until } from '../../scripts/daemon-process.ts'
+import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import { nodeIdOf } from '../harness/web.ts'
 
@@ -60,6 +60,28 @@ test.serial(
     t.true((await fetch(`http://${host}:${PORT}/`)).ok)
   },
 )
+
+test.serial("an error names the listener of Skein that is in a task's way", async (t) => {
+  const address = `127.119.0.1:${PORT}`
+  await using swarm = new TestSwarm(1, 119, [{ env: { SKEIN_METRICS_ADDR: address } }])
+  const node = swarm.node(0)
+  await swarm.start()
+  await skeinOk(node, 'swarm', 'init')
+  await swarm.loadImage()
+  const listener = "Skein's metrics port (move it with the daemon's SKEIN_METRICS_ADDR)"
+  const server = ['--network=host', IMAGE, 'busybox', 'httpd', '-f', '-p', address]
+  for (const flags of [server, [`--publish=${address}:80`, IMAGE]]) {
+    const { stderr } = await skein(node, 'run', '--rm', ...flags)
+    t.true(stderr.includes(listener), stderr)
+  }
+  const hostMode = [`--publish=mode=host,published=${PORT},target=80`, IMAGE]
+  for (const [name, flags] of Object.entries({ server, hostMode })) {
+    await skeinOk(node, 'service', 'create', '--detach', '--name', name, ...flags)
+    await until(`the error of ${name}`, async () => {
+      return (await skeinOk(node, 'service', 'ps', '--no-trunc', name)).includes(listener)
+    })
+  }
+})
 
 /** Sends a byte and returns the echo, or '' if the connection closes. */
 function echo(socket: Socket): Promise<string> {

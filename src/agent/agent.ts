@@ -43,6 +43,7 @@ import { shouldLeaveFullDisk } from './disk-wait.ts'
 import { NodeGate } from './node-gate.ts'
 import type { LocalControls, PartnerSupport } from './standby/interfaces.ts'
 import { cleanUp, type CleanUpComponents } from '../host/clean-ups.ts'
+import type { PortHolderOf } from '../base/port-holder.ts'
 
 /**
  * Number of containers that are created concurrently, and of those that are started. A higher limit
@@ -60,6 +61,7 @@ interface AgentComponents extends BaseComponents, CleanUpComponents, PlannerComp
   readonly partners?: PartnerSupport | undefined
   /** Reads a task's open ports. Defaults to reading them from /proc. */
   readonly openPorts?: OpenPortReader | undefined
+  readonly portHolderOf?: PortHolderOf | undefined
   readonly checkHostPorts?: RunnerComponents['checkHostPorts']
   readonly isCutOff?: RunnerComponents['isCutOff']
   readonly observe?: RunnerComponents['observe']
@@ -164,6 +166,7 @@ export class Agent {
       checkSlots: new Semaphore(CONCURRENT_CHECKS_MAX),
       planStart: ({ task, status }, check) => planStart(store, { ...task, status }, check),
       openPorts,
+      portHolderOf: components.portHolderOf,
       checkHostPorts: components.checkHostPorts,
       observe: components.observe,
       disk: components.disk,

@@ -11,6 +11,7 @@ import type { VolumeLocks } from './volume-locks.ts'
 import type { LimitationReporter } from '../store/tables/node-limitations.ts'
 import type { DiskWatch } from '../host/disk-watch.ts'
 import type { Subscribe } from '../base/listeners.ts'
+import type { PortHolderOf } from '../base/port-holder.ts'
 
 /** The agent's dependencies and callbacks for a runner. */
 export interface RunnerComponents extends WatchComponents {
@@ -31,6 +32,8 @@ export interface RunnerComponents extends WatchComponents {
   readonly nodeTasks?: NodeTasks
   /** Rejects if a task's host-mode ports are unavailable. If omitted, they are not checked. */
   readonly checkHostPorts?: ((task: Task) => Promise<void>) | undefined
+  /** If omitted, the exit of a program that finds its port in use is not explained. */
+  readonly portHolderOf?: PortHolderOf | undefined
   /** Creates a task's observer. `readTask` returns the task with its current status. */
   readonly observe?: ((readTask: () => Task) => RunObserver) | undefined
   readonly limitations?: LimitationReporter | undefined

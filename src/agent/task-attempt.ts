@@ -38,7 +38,7 @@ import { delay } from '../base/clock.ts'
 import { rejectOnAbort } from '../base/deadline.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { errorText, isDiskError, isSwarmError } from '../base/errors.ts'
-import type { Task, TaskStatus } from '../store/tables/tasks.ts'
+import { isOnHostNetwork, type Task, type TaskStatus } from '../store/tables/tasks.ts'
 import { afterBackoffMessage, backoffMessage } from '../store/specs/restart-backoff.ts'
 import { classifyExit, classifyUnwatchedExit } from '../runtime/task-runs.ts'
 import { MIRROR_FILE } from '../runtime/oci/devices.ts'
@@ -408,7 +408,19 @@ export class TaskAttempt {
       },
     })
     const exit = await (this.#devices?.watchWhile(watched) ?? watched)
-    return this.#exitStatus(classifyExit(this.#directory, exit))
+    const ended = this.#exitStatus(classifyExit(this.#directory, exit))
+    const conflict = ended.state === 'failed' ? await this.#findPortConflict(plan) : undefined
+    return conflict === undefined ? ended : { ...ended, err: `${ended.err}: ${conflict}` }
+  }
+
+  async #findPortConflict(plan: TaskPlan | undefined): Promise<string | undefined> {
+    const { runtimes, portHolderOf } = this.#components
+    if (portHolderOf === undefined || !isOnHostNetwork(this.#task)) return undefined
+    const { describePortConflict } = await import('./port-conflict.ts')
+    const log = runtimes.logs.read(this.#directory, { tail: 30 }, () => Promise.resolve(true))
+    const exposedPorts = plan?.image.config.exposedPorts ?? []
+    const spec = { ...this.#task.spec.ContainerSpec, ...(plan && { Env: plan.env }) }
+    return await describePortConflict({ log, spec, exposedPorts }, portHolderOf)
   }
 
   /**

@@ -59,6 +59,7 @@ import { isCutOff } from '../node/cut-off.ts'
 import type { DiskWatch } from '../host/disk-watch.ts'
 import { partnerSupport } from './wiring/standbys.ts'
 import { type CleanUpComponents } from '../host/clean-ups.ts'
+import type { PortHolders } from '../node/network/port-holders.ts'
 
 /**
  * Grace period at shutdown for proxied connections from clients and other nodes. It lets short
@@ -81,6 +82,7 @@ export interface MemberServicesComponents extends BaseComponents, CleanUpCompone
   readonly events: EventSink
   readonly limitations: MembershipNetworkComponents['limitations']
   readonly openPorts?: OpenPortReader | undefined
+  readonly portHolders?: PortHolders
   readonly keeper?: Keeper | undefined
   readonly deadlines: TaskDeadlines
   /** Serves the container requests that managers relay to this node. */
@@ -162,6 +164,7 @@ export class MemberServices implements AttachedServices {
       kernel,
       keeper,
       dialer,
+      listenerOf: components.portHolders?.own,
       addressWatch: components.addressWatch,
       limitations: components.limitations,
       ownTasks: this.agent,
@@ -198,6 +201,7 @@ export class MemberServices implements AttachedServices {
           { nodeId, dataDirectory, listenHost },
         ]),
         openPorts,
+        portHolderOf: components.portHolders?.any,
         taskHooks: [
           this.admission,
           networkPolicyHook({

@@ -5,7 +5,6 @@
 import { once } from 'node:events'
 import type { Duplex } from 'node:stream'
 import { SwarmError } from '../../base/errors.ts'
-import type { EventSink } from '../../base/event-log.ts'
 import type { ProcessSession } from '../../runtime/operations/process-session.ts'
 import { AttachedClients } from './attached-clients.ts'
 import { proxySession } from './stream-proxy.ts'
@@ -22,13 +21,13 @@ import { encodeRecords } from '../services/log-routes.ts'
 import { sizeParameter } from './exec.ts'
 import { rejectUnlessRunning } from './running-container.ts'
 import { containerEvent } from '../../containers/local-events.ts'
+import { portConflictIn } from '../../base/port-holder.ts'
+import { maybeFind } from '../../containers/container-wait.ts'
 
 const CONDITIONS = ['not-running', 'next-exit', 'removed'] as const
 
-interface AttachComponents {
-  readonly operations: ContainerOperations
+interface AttachComponents extends Pick<ApiComponents, 'containers' | 'operations' | 'events'> {
   readonly clients: AttachedClients
-  readonly events: EventSink
 }
 
 export function attachRoutes(
@@ -36,7 +35,7 @@ export function attachRoutes(
 ): readonly Route[] {
   const { operations, containers, events } = components
   const find = (request: ApiRequest): NodeContainer => containers.find(parameter(request, 'name'))
-  const dependencies = { operations, events, clients: new AttachedClients() }
+  const dependencies = { operations, containers, events, clients: new AttachedClients() }
   return [
     route('POST', '/containers/{name}/attach', 'change', (request) =>
       attach(dependencies, find(request), request),
@@ -160,7 +159,7 @@ async function replayLogs(
  * for the output to reach attached clients.
  */
 function wait(
-  { operations, clients }: AttachComponents,
+  { operations, containers, events, clients }: AttachComponents,
   container: NodeContainer,
   request: ApiRequest,
 ): Reply {
@@ -169,14 +168,20 @@ function wait(
   if (condition === undefined) {
     throw new SwarmError('INVALID_ARGUMENT', `invalid condition: ${JSON.stringify(text)}`)
   }
+  let SkeinWarning: string | undefined
+  // The container may be gone by the time the wait ends.
+  const unsubscribe = events.subscribe(({ id, action }) => {
+    if (id !== container.id || action !== 'die') return
+    SkeinWarning = portConflictIn(maybeFind(containers, id)?.task.status.err)
+  })
   const exitCode = operations.waitForExit(container, { condition, signal: request.signal })
   const delivery = condition === 'not-running' ? undefined : clients.failure(container.id, exitCode)
   const body = async function* (): AsyncGenerator<string> {
     const [code, failure] = await Promise.all([exitCode, delivery])
     const error = failure === undefined ? null : { Message: `the output is incomplete: ${failure}` }
-    yield `${JSON.stringify({ StatusCode: code, Error: error })}\n`
+    yield `${JSON.stringify({ StatusCode: code, Error: error, SkeinWarning })}\n`
   }
   // If the client disconnects before the stream starts, nothing awaits these promises.
-  void Promise.allSettled([exitCode, delivery])
+  void Promise.allSettled([exitCode, delivery]).then(unsubscribe)
   return { type: 'stream', status: 200, contentType: 'application/json', chunks: body() }
 }

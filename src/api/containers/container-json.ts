@@ -14,6 +14,7 @@ import { networkSettingsJson } from './network-settings-json.ts'
 import { portsOf } from './port-json.ts'
 import { ZERO_TIME } from '../../base/clock.ts'
 import type { ContainerJson } from './container-list-json.ts'
+import { portConflictIn } from '../../base/port-holder.ts'
 
 export interface ContainerDetailsJson extends Pick<ContainerJson, 'SizeRw' | 'SizeRootFs'> {
   readonly Id: string
@@ -100,7 +101,7 @@ function stateJson(container: NodeContainer, { details, isPaused }: InspectConte
     Dead: false,
     Pid: state === 'running' ? (process?.pid ?? 0) : 0,
     ExitCode: exitCodeOf(container) ?? 0,
-    Error: local === undefined || process === undefined ? err : '',
+    Error: local === undefined || process === undefined ? err : (portConflictIn(err) ?? ''),
     ...timesJson(container, details),
     Health: healthJson(container, details),
   }

@@ -5,6 +5,14 @@ import { finished } from 'node:stream/promises'
 import { CommandError } from '../parser/command.ts'
 import { ApiError, type ApiClient, type Query } from '../../client/connection.ts'
 import type { ContainerDetailsJson } from '../../api/containers/container-json.ts'
+import { printableLine } from '../../base/printable.ts'
+
+interface WaitResult {
+  readonly StatusCode: number
+  readonly Error?: { readonly Message: string } | null
+  /** Explains the exit. */
+  readonly SkeinWarning?: string
+}
 
 /** The bits of Go's `fs.FileMode` that mark a directory and a symbolic link. */
 const GO_MODE_DIRECTORY = 0x8000_0000
@@ -89,15 +97,15 @@ export class ContainerApi {
     const response = await this.#client.open('POST', `${this.#path}/wait`, options)
     const body = json(response).catch(() => undefined)
     return async () => {
-      const result = (await body) as
-        | { readonly StatusCode: number; readonly Error?: { readonly Message: string } | null }
-        | undefined
+      const result = (await body) as WaitResult | undefined
       if (result === undefined) {
         throw new CommandError(
           'the connection was lost before the container exited; it may still be running',
         )
       }
       if (result.Error) throw new CommandError(`waiting for container: ${result.Error.Message}`)
+      if (result.SkeinWarning)
+        process.stderr.write(`skein: ${printableLine(result.SkeinWarning)}\n`)
       return result.StatusCode
     }
   }

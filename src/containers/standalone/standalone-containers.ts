@@ -61,6 +61,7 @@ import { namespaceMakerFor, withUserNamespace } from './container-userns.ts'
 import type { BaseComponents } from '../../base/components.ts'
 import { ownerFinder } from './namespace-owner.ts'
 import { cleanUp, type CleanUpComponents } from '../../host/clean-ups.ts'
+import type { PortHolderOf } from '../../base/port-holder.ts'
 
 const ID_BYTES = 32
 
@@ -79,6 +80,7 @@ interface StandaloneContainersComponents extends BaseComponents, CleanUpComponen
   readonly limitations?: ContainerComponents['runner']['limitations']
   /** If omitted, open ports are read from `/proc`. */
   readonly openPorts?: OpenPortReader | undefined
+  readonly portHolderOf?: PortHolderOf | undefined
 }
 
 /** Keeps volumes from being removed while a stopped container uses them. */
@@ -131,6 +133,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
         clock,
         log,
         openPorts,
+        portHolderOf: components.portHolderOf,
         volumes,
         signal,
         disk: components.disk,

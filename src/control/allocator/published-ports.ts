@@ -18,6 +18,7 @@ import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 import { NO_INGRESS_TEXT, hasDefaultIngress, needsIngress, customIngress } from './ingress.ts'
 import type { Plan } from '../plan/plan.ts'
+import { TUNNEL_PORT } from '../../store/tables/cluster.ts'
 
 /** Range of ports that the allocator chooses from. */
 const DYNAMIC_PORT_FIRST = 30_000
@@ -35,9 +36,6 @@ function requestedPorts(spec: ServiceSpec): RequestedPort[] {
     publishMode: port.PublishMode ?? 'ingress',
   }))
 }
-
-/** Default UDP port of the overlay's tunnels on every node. */
-const TUNNEL_PORT = 4_789
 
 /**
  * Rejects a spec whose ports are used by another service or by the swarm itself.
@@ -75,7 +73,8 @@ function assertNotSwarmPort(store: StoreView, spec: ServiceSpec): void {
     const owner = node ? `node ${node.description.hostname}` : swarmPorts.get(portKey(port))
     if (owner === undefined) continue
     const problem = `port '${port.publishedPort}' is already in use by the swarm itself`
-    throw invalidArgument(`${problem}, for ${owner}`)
+    const move = node ? ", or move that port with the daemon's --listen-addr" : ''
+    throw invalidArgument(`${problem}, for ${owner}; publish a different one${move}`)
   }
 }
 

@@ -27,6 +27,7 @@ import type { ProbedRuntimes } from './runtimes.ts'
 import type { Startup } from './startup.ts'
 import { DiskWatch } from '../../host/disk-watch.ts'
 import { Reclaimer } from '../../host/reclaimer.ts'
+import { PortHolders } from '../../node/network/port-holders.ts'
 
 /** The image store and the adapters that connect it to a swarm while the node is in one. */
 interface ImageComponents {
@@ -46,6 +47,7 @@ export interface Engine extends ImageComponents {
   readonly runtimes: Runtimes
   readonly devices: DeviceReports
   readonly openPorts: OpenPortReader | undefined
+  readonly portHolders: PortHolders
   readonly pauses: ContainerPauses
   readonly standaloneContainers: StandaloneContainers
 }
@@ -75,7 +77,9 @@ export async function openEngine(
     { runtimes, log: base.log, keeper: host.keeper, clock: host.deadlines.clock },
     dataDirectory,
   )
-  const shared = { runtimes, images, volumes, overlays, openPorts, disk }
+  const portHolders = new PortHolders(host, options)
+  const portHolderOf = portHolders.any
+  const shared = { runtimes, images, volumes, overlays, openPorts, portHolderOf, disk }
   const standaloneContainers = started.use(
     await StandaloneContainers.open(
       { ...base, ...shared, networks: localNetworks, tasks: () => refs.tasks.get()?.() ?? [] },
@@ -91,6 +95,7 @@ export async function openEngine(
     diskSpace,
     devices: new DeviceReports({ ...base, cdi: runtimes.cdi }),
     localNetworks,
+    portHolders,
     pauses,
     standaloneContainers,
   }
@@ -126,9 +131,10 @@ async function openNetworks(
   overlays: NodeAttachableNetworks,
 ): Promise<NodeLocalNetworks> {
   const { dataDirectory, addressPools } = options
+  const portHolderOf = new PortHolders({ native, membership }, options).any
   const localNetworks = started.use(
     await openLocalNetworks(
-      { ...base, native, kernel, keeper, membership, overlays },
+      { ...base, native, kernel, keeper, membership, overlays, portHolderOf },
       { dataDirectory, addressPools },
     ),
   )

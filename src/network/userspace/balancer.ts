@@ -29,9 +29,12 @@ import { TcpFrontend } from './tcp-frontend.ts'
 import { UdpFrontend } from './udp-frontend.ts'
 import type { BaseComponents } from '../../base/components.ts'
 import { cachedHostAddresses } from './udp-listener.ts'
+import type { PortHolderOf } from '../../base/port-holder.ts'
 
 interface UserspaceComponents extends BaseComponents {
   readonly dialer: RemoteDialer
+  /** Names the listener of Skein itself that has a port. */
+  readonly listenerOf?: PortHolderOf | undefined
   readonly addressWatch?: { onChange(listener: () => void): () => void }
 }
 

@@ -8,6 +8,7 @@ import type { Scheduling } from './backend-set.ts'
 import type { DialResources } from './dial.ts'
 import type { ConnectionBudget, UserspaceLimits } from './limits.ts'
 import type { BaseComponents } from '../../base/components.ts'
+import type { PortHolderOf } from '../../base/port-holder.ts'
 
 /** A listening port and its backends. */
 export interface Frontend {
@@ -27,6 +28,7 @@ export interface Frontend {
 
 /** The state shared by all frontends of a driver. */
 export interface FrontendContext extends BaseComponents, DialResources {
+  readonly listenerOf?: PortHolderOf | undefined
   readonly limits: UserspaceLimits
   readonly scheduling: Scheduling
   readonly budget: ConnectionBudget
@@ -43,10 +45,17 @@ export function admitsClient({ address }: VirtualServer, clientAddress = ''): bo
 }
 
 /** Describes a bind error. */
-export function describeBindError(server: VirtualServer, error: unknown): string {
+export async function describeBindError(
+  { listenerOf }: FrontendContext,
+  server: VirtualServer,
+  error: unknown,
+): Promise<string> {
   const code = error instanceof Error && 'code' in error ? String(error.code) : String(error)
   const subject = `port ${server.port}/${server.protocol} on ${server.address}`
-  if (code === 'EADDRINUSE') return `${subject}: already in use on this node`
+  if (code === 'EADDRINUSE') {
+    const listener = await listenerOf?.(server)
+    return `${subject}: already in use on this node${listener === undefined ? '' : ` by ${listener}`}`
+  }
   if (code === 'EACCES') return `${subject}: requires privileges that the daemon does not have`
   return `${subject}: cannot be opened (${code})`
 }

@@ -77,7 +77,9 @@ export class TcpFrontend implements Frontend {
   #bind(): Promise<string | undefined> {
     return new Promise((resolve) => {
       const listener = createServer(CLIENT_OPTIONS, (client) => this.#onClient(client))
-      listener.once('error', (error) => resolve(describeBindError(this.#server, error)))
+      listener.once('error', (error) =>
+        resolve(describeBindError(this.#context, this.#server, error)),
+      )
       const { address, port } = this.#server
       listener.listen({ host: address, port, backlog: BACKLOG, ipv6Only: true }, () => {
         listener.on('error', (err) => this.#context.log.warn({ err, port }, 'accept failed'))

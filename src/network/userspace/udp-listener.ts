@@ -73,7 +73,7 @@ export class UdpListener {
         if (isWildcard(address)) await this.#bindHostAddresses()
         return undefined
       } catch (error) {
-        return describeBindError(this.#server, error)
+        return await describeBindError(this.#context, this.#server, error)
       }
     })
   }

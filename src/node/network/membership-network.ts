@@ -35,6 +35,7 @@ import { missingPaths, networkFailures, type NetworkFaults } from './network-fai
 import { watchParents } from './parent-watch.ts'
 import { openKernel, watchKernel } from './kernel-networking.ts'
 import type { KernelComponents, KernelNetworking } from './kernel-networking.ts'
+import type { PortHolderOf } from '../../base/port-holder.ts'
 
 /** Failures are reported after this delay, which limits the writes that a flapping one causes. */
 const REPORT_DELAY_MS = 1_000
@@ -46,6 +47,7 @@ export interface MembershipNetworkComponents extends BaseComponents, KernelCompo
    */
   readonly live: StoreView
   readonly dialer: RemoteDialer
+  readonly listenerOf?: PortHolderOf | undefined
   readonly addressWatch: HostAddresses
   /** Without a keeper, containers cannot resolve names while the daemon is down. */
   readonly keeper?: Keeper | undefined

@@ -78,3 +78,6 @@ function withFormat(object: Cluster, before: Cluster | undefined): Cluster {
   if (format === undefined || format <= (object.format ?? 0)) return object
   return { ...object, format, ...withoutUndefined({ raisedVersion }) }
 }
+
+/** Default UDP port of the overlay's tunnels on every node. */
+export const TUNNEL_PORT = 4_789
