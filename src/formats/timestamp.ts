@@ -21,6 +21,7 @@ const CLOCK = /[T ](\d\d?)(?::(\d\d)(?::(\d\d(?:\.\d+)?))?)?/
 const ZONE = /(Z|UTC|GMT)|([+-]\d\d):?(\d\d)?(?: [a-z]+)?/
 const YEAR_FIRST = new RegExp(`^${DAY.source}(?:${CLOCK.source})?(?: ?(?:${ZONE.source}))?$`, 'i')
 
+const DAY_AND_HOUR = /^(\d{4})[-/.](\d\d?)[-/.](\d\d?) +\d\d?:/
 const MONTHS = 'jan feb mar apr may jun jul aug sep oct nov dec'.split(' ')
 /** 20130102 and 02.01 are valid Unix times, but nobody means a moment in 1970 by them. */
 const DATE_LIKE_NUMBER = /^(?:20\d\d[01]\d[0-3]\d|[0-3]\d\.[0-3]\d)$/
@@ -32,7 +33,7 @@ const DATE_LIKE_NUMBER = /^(?:20\d\d[01]\d[0-3]\d|[0-3]\d\.[0-3]\d)$/
 export function parseTime(text: string): number {
   if (/^\d+(\.\d+)?$/.test(text)) return DATE_LIKE_NUMBER.test(text) ? NaN : Number(text) * 1000
   const match = YEAR_FIRST.exec(text.trim())
-  if (match === null) return parseNamedMonth(text)
+  if (match === null) return parseLoosely(text)
   const [, year = '', month = '', day = '', hour = '0', minute = '00', second = '00'] = match
   const [utc, zoneHours, zoneMinutes = '00'] = match.slice(7)
   if (!isDay(Number(year), Number(month), Number(day))) return NaN
@@ -49,14 +50,19 @@ export function parseTimestamp(text: string, nowMs: number): number {
   return text === '' || text === '0' || Number.isNaN(agoMs) ? parseTime(text) : nowMs - agoMs
 }
 
-/** Parses what `date` and `date -R` print. CST is a zone in both America and China. */
-function parseNamedMonth(text: string): number {
+/**
+ * Leaves a text to `Date.parse` if its day is clear, as in `2013-01-02 1:23 PM` or the output of
+ * `date`. CST is a zone in both America and China.
+ */
+function parseLoosely(text: string): number {
   const words = text.toLowerCase().split(/[^a-z]+/)
+  if (words.includes('cst')) return NaN
+  const [, ...numbers] = DAY_AND_HOUR.exec(text) ?? []
+  if (isDay(Number(numbers[0]), Number(numbers[1]), Number(numbers[2]))) return Date.parse(text)
   const month = MONTHS.findIndex((name) => words.some((word) => word.startsWith(name))) + 1
   const year = /(?<![+\d]|[ T]-)\d{4}\b/.exec(text)?.[0]
   const day = /(?<![\d:+])\d\d?(?![\d:])/.exec(text)?.[0]
-  const isClear = isDay(Number(year), month, Number(day)) && !words.includes('cst')
-  return isClear ? Date.parse(text) : NaN
+  return isDay(Number(year), month, Number(day)) ? Date.parse(text) : NaN
 }
 
 function isDay(year: number, month: number, day: number): boolean {

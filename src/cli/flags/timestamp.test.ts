@@ -29,6 +29,10 @@ test("Docker's forms of a time are accepted, as are other forms with only one me
     '2013-01-02T13:23:37.250000000Z': utc + 250,
     '2013-01-02 13:23:37 UTC': utc,
     '2013-01-02 14:23:37 +0100 CET': utc,
+    '2013-01-02 17:23:37 +0400 +04': utc,
+    '2013-01-02 14:23:37 GMT+0100': utc,
+    '2013-01-02 8:23:37 EST': utc,
+    '2013-01-02 1:23 PM': new Date(2013, 0, 2, 13, 23).getTime(),
     'Wed Jan  2 13:23:37 UTC 2013': utc,
     'Wed, 02 Jan 2013 08:23:37 -0500': utc,
   }
@@ -39,7 +43,7 @@ test("Docker's forms of a time are accepted, as are other forms with only one me
 test('an ambiguous or impossible date is refused everywhere, with the accepted forms', (t) => {
   const dates = `02.01.2099, 13.01.2099, 02/01/2099, 2-1-2099, 02-01-03, 02.01, 1/2, 20130102, Jan 2,
     Jan 2013, 2 Jan 13, 2013-01, 2013-02-30, 2013-13-01, 31 Feb 2013, 2013-01-02T25:00, node 1, -1,
-    Wed Jan 2 13:23:37 CST 2013`
+    Wed Jan 2 13:23:37 CST 2013, 2013-01-02 13:23 CST, 2013-02-30 1:23 PM`
   for (const text of dates.split(/,\s+/))
     for (const read of READERS) t.throws(() => read(text), { message: /year first \(2013-/ }, text)
 })
