@@ -18,6 +18,17 @@ test('mistyped node labels get a warning', async (t) => {
   t.regex(await warnings(`${create} b --label skein.site`), /has no value/)
 })
 
+test('a node update succeeds although it makes this node a worker', async (t) => {
+  const fixture = await manager()
+  t.teardown(() => fixture.close())
+  const { swarm } = fixture
+  await swarm.addNode({ role: 'manager', host: '127.0.0.2' })
+  swarm.store.onCommit(() => swarm.setControlAvailable(false))
+  const line = `node update --role worker --label-add disk=ssd ${swarm.status().nodeId}`
+  const { exitCode, err } = await skein(fixture, ...line.split(' '))
+  t.is(exitCode, 0, err)
+})
+
 test('a name that differs from another only in case or spacing gets a warning', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())

@@ -57,13 +57,14 @@ export const update: Command = withDryRun({
     const changesRole = args.has('role') && !args.flag('dry-run')
     const quorum = changesRole ? await QuorumWatch.start(context) : undefined
     const labels = parsePairs(args.list('label-add'))
+    // After demoting itself, this manager could no longer list the labels in use.
+    await warnAboutNodeLabels(context, labels, { node: reference, removed: args.list('label-rm') })
     await updateNode(api, reference, {
       addedLabels: Object.entries(labels),
       removedLabels: args.list('label-rm'),
       availability: parseChoice('availability', args.text('availability'), AVAILABILITIES),
       role: parseChoice('role', args.text('role'), ROLES),
     })
-    await warnAboutNodeLabels(context, labels, { node: reference, removed: args.list('label-rm') })
     context.console.write(`${reference}\n`)
     await quorum?.update()
     quorum?.report()

@@ -111,8 +111,8 @@ async function create(context: CommandContext, args: Arguments): Promise<number>
   const MaxUses = args.number('max-uses', 'uint')
   if (MaxUses === 0) throw invalidFlag('max-uses', '0', 'must be at least 1')
   const body = { Name, Labels: parsePairs(args.list('label')), ...withoutUndefined({ MaxUses }) }
-  const created = await context.client.request('POST /skein/swarm/labelled-tokens', { body })
   await warnAboutNodeLabels(context, body.Labels)
+  const created = await context.client.request('POST /skein/swarm/labelled-tokens', { body })
   await printToken(context, args, { role: 'worker', token: created.JoinTokens.Worker })
   return 0
 }
