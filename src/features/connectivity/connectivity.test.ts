@@ -8,9 +8,16 @@ import { toKernelRules } from '../../network/policy/ruleset.ts'
 import { running } from '../../network/testing/service-fixture.ts'
 import { refusingRules } from '../../policy/network/restrictions.ts'
 import type { Workload } from '../../policy/workload.ts'
+import { STACK_LABEL } from '../../store/specs/spec.ts'
 import type { NetworkRule } from '../../store/tables/policy.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { nodeDraft, taskDraft, writeTo } from '../../store/testing/fixtures.ts'
+import {
+  nodeDraft,
+  serviceDraft,
+  serviceSpec,
+  taskDraft,
+  writeTo,
+} from '../../store/testing/fixtures.ts'
 import { gatherEvidence, type Nodes } from './evidence.ts'
 import { PROBES_MAX } from './methods.ts'
 import { parseDestination } from './routes.ts'
@@ -105,6 +112,53 @@ test('explain --to probes no address outside the swarm', async (t) => {
   const { probed, remarks } = await check('web:80', [], { resolve })
   t.deepEqual(probed, [])
   t.regex(remarks.join('\n'), /^name unchecked: web resolves to 192.0.2.9 in \/etc\/hosts.*$/)
+})
+
+test("explain --to prefers the client's own stack, and advises a change that a deployment keeps", async (t) => {
+  const store = createStore()
+  const add = (stack: string, name: string, networkId: string): void => {
+    const id = `${stack}_${name}`
+    const spec = serviceSpec(id, 1, { Labels: { [STACK_LABEL]: stack } })
+    const networks = [{ networkId, aliases: [name] }]
+    const endpoint = { ports: [], allocatedFor: 0, virtualAddresses: [], networks }
+    const task = taskDraft(id, { serviceId: id, serviceName: id, nodeId: 'here', networks })
+    writeTo(store, {
+      type: 'create',
+      table: 'services',
+      object: { ...serviceDraft(id, spec), endpoint },
+    })
+    writeTo(store, { type: 'create', table: 'tasks', object: task })
+  }
+  const spec = { Name: 'shop_data', Labels: { [STACK_LABEL]: 'shop' } }
+  writeTo(store, {
+    type: 'create',
+    table: 'networks',
+    object: { id: 'data', spec, subnet: '10.97.0.0/24' },
+  })
+  add('shop', 'web', 'front')
+  add('shop', 'db', 'data')
+  add('blog', 'db', 'back')
+  const nodes: Nodes = {
+    resolve: async () => ({ source: 'unknown', addresses: [], backends: [] }),
+    probe: async () => [],
+    sockets: async () => [],
+  }
+  const sources = {
+    store,
+    nodes,
+    shown: (task: Task) => task,
+    signal: new AbortController().signal,
+  }
+  const client = defined(store.get('tasks', 'shop_web'), 'the client')
+  const advice = async (to: string): Promise<string[]> =>
+    judge(await gatherEvidence(sources, client, parseDestination(to))).flatMap(
+      ({ Advice }) => Advice ?? [],
+    )
+  const edit = (network: string): string[] => [
+    `In the file of stack shop, add ${network} to the networks of web, and deploy it again.`,
+  ]
+  t.deepEqual(await advice('db:80'), edit('data'))
+  t.deepEqual(await advice('blog_db:80'), edit('the external network back'))
 })
 
 test('explain --to refuses a malformed destination', (t) => {

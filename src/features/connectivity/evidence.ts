@@ -4,6 +4,7 @@ import type * as z from 'zod'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { MeshMethod } from '../../base/mesh-method.ts'
 import { isPlaced } from '../../network/plane/desired-plane.ts'
+import { STACK_LABEL } from '../../store/specs/spec.ts'
 import { shownTasks, type TaskFilter } from '../../store/specs/standby.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -135,7 +136,11 @@ function findTarget(
   const resolved = new Set(lookup?.addresses.filter(isIPv4))
   if (resolved.size === 0) {
     const near = named.filter((service) => sharedNetworks(store, client, service).length > 0)
-    return { services: near.length > 0 ? near : named, addresses: [], isWholeService: true }
+    // Many stacks have a `db`, and the client's own is the one that is meant.
+    const stack = store.get('services', client.serviceId)?.spec.Labels?.[STACK_LABEL]
+    const siblings = named.filter(({ spec }) => spec.Labels?.[STACK_LABEL] === stack)
+    const services = [near, siblings].find((each) => each.length > 0) ?? named
+    return { services, addresses: [], isWholeService: true }
   }
   const virtual = store.list('services').flatMap(({ id, endpoint }) => {
     return (endpoint?.virtualAddresses ?? []).map(({ address }) => [address, id] as const)

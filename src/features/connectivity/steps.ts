@@ -4,7 +4,8 @@ import { nameList, pluralise, shellWord } from '../../base/wording.ts'
 import { hasStarted } from '../../network/dns/service-names.ts'
 import { siteScope } from '../../network/servers/site-scope.ts'
 import { networkRules, refusingRules } from '../../policy/network/restrictions.ts'
-import { serviceWorkload, taskWorkload } from '../../policy/workload.ts'
+import { serviceWorkload, taskWorkload, type Workload } from '../../policy/workload.ts'
+import { STACK_LABEL, type NetworkSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isOnHostNetwork, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -109,9 +110,9 @@ function checkNetwork(evidence: Evidence, service: Service): Finding {
     const network = store.get('networks', id)
     return network !== undefined && (network.spec.Driver || 'overlay') === 'overlay'
   }
-  const attach = (ids: readonly string[], name: string): string | undefined => {
-    const id = ids.find(isOverlay)
-    return id && `Run: skein service update --network-add ${shellWord(nameOf(id))} ${name}`
+  const attach = (ids: readonly string[], workload: Workload): string | undefined => {
+    const network = store.get('networks', ids.find(isOverlay) ?? '')
+    return network && attachAdvice(network.spec, workload)
   }
   const owner = service.spec.TaskTemplate.RunOptions?.networkOwner
   if (owner !== undefined)
@@ -123,8 +124,20 @@ function checkNetwork(evidence: Evidence, service: Service): Finding {
       `Connect to ${to} at a node's address, on a published or host port.`,
     )
   const note = own.some((id) => other.includes(id)) ? ', but a bridge does not span nodes' : ''
-  const advice = attach(other, from) ?? attach(own, to) ?? 'Attach both to an overlay network.'
-  return finding('failed', `${message}${note}`, advice)
+  const advice =
+    attach(other, taskWorkload(store, client)) ?? attach(own, serviceWorkload(service.spec))
+  return finding('failed', `${message}${note}`, advice ?? 'Attach both to an overlay network.')
+}
+
+/** The next deployment of a stack would undo an update of one of its services. */
+function attachAdvice({ Name, Labels }: NetworkSpec, workload: Workload): string {
+  const stack = workload.kind === 'service' ? workload.stack : undefined
+  if (stack === undefined)
+    return `Run: skein service update --network-add ${shellWord(Name)} ${workload.name}`
+  const key = (name: string): string =>
+    name.startsWith(`${stack}_`) ? name.slice(stack.length + 1) : name
+  const network = Labels?.[STACK_LABEL] === stack ? key(Name) : `the external network ${Name}`
+  return `In the file of stack ${stack}, add ${network} to the networks of ${key(workload.name)}, and deploy it again.`
 }
 
 function checkPolicy(evidence: Evidence, { spec }: Service): Finding {
