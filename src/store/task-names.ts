@@ -28,6 +28,12 @@ export function slotName(task: Task): string {
   return `${task.serviceName}.${task.slot > 0 ? task.slot : task.nodeId}`
 }
 
+/** Returns the names that users may give a slot. A global service's can end in a hostname. */
+export function slotNames(store: StoreView, { serviceName, slot, nodeId }: Task): string[] {
+  const keys = slot > 0 ? [slot] : [nodeId, store.get('nodes', nodeId)?.description.hostname]
+  return keys.map((key) => `${serviceName}.${key}`)
+}
+
 /** Whether `name` is the task's name, with either Skein's or Docker's slot number. */
 export function hasFullName(task: Task, name: string): boolean {
   return name === taskName(task) || name === taskName(withDockerSlot(task))

@@ -8,7 +8,6 @@ import { explain, type Subject } from '../../control/explain/explain.ts'
 import { Observations } from '../../control/plan/observations.ts'
 import { Plan } from '../../control/plan/plan.ts'
 import { byAge, shouldRun } from '../../control/model/task-state.ts'
-import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireManager } from '../access/manager.ts'
@@ -20,6 +19,7 @@ import {
   taskName,
   serviceOfContainer,
   servicesNamed,
+  slotNames,
 } from '../../store/task-names.ts'
 import type { ApiComponents } from '../components.ts'
 import { explanationJson, type ExplanationJson } from './explain-json.ts'
@@ -102,7 +102,7 @@ function findNamedTask(store: StoreView, name: string, shown: TaskFilter): Task 
   )
   for (const service of owners) {
     const tasks = shownTasks(store.find('tasks', 'serviceId', service.id), shown).toSorted(byAge)
-    const inSlot = tasks.filter((task) => slotNames(store, service, task).includes(name))
+    const inSlot = tasks.filter((task) => slotNames(store, task).includes(name))
     const found =
       tasks.find((task) => hasFullName(task, name)) ?? inSlot.findLast(shouldRun) ?? inSlot.at(-1)
     if (found !== undefined) return found
@@ -113,11 +113,6 @@ function findNamedTask(store: StoreView, name: string, shown: TaskFilter): Task 
     'NOT_FOUND',
     `service ${owner} has no task ${name}; try: skein explain ${owner}`,
   )
-}
-
-function slotNames(store: StoreView, { spec }: Service, { slot, nodeId }: Task): string[] {
-  const keys = slot > 0 ? [slot] : [nodeId, store.get('nodes', nodeId)?.description.hostname]
-  return keys.map((key) => `${spec.Name}.${key}`)
 }
 
 function taskSubject(store: StoreView, task: Task): Subject {

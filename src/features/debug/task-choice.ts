@@ -3,7 +3,7 @@ import type { ApiComponents } from '../../api/components.ts'
 import { SwarmError, preconditionError } from '../../base/errors.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { hasFullName, servicesNamed, slotName } from '../../store/task-names.ts'
+import { hasFullName, servicesNamed, slotNames } from '../../store/task-names.ts'
 
 /**
  * Prefers this node's containers, which the replica of a cut-off node may not know about.
@@ -19,13 +19,10 @@ export function chooseTask(
   const isNamed = (task: Task): boolean =>
     task.serviceId === service?.id ||
     [id, reference].includes(task.id) ||
-    slotName(task) === reference ||
+    slotNames(store, task).includes(reference) ||
     hasFullName(task, reference)
   const own = containers.list().flatMap(({ task, local }) => (local === undefined ? task : []))
-  const known = service
-    ? store.find('tasks', 'serviceId', service.id)
-    : store.findByIdPrefix('tasks', id ?? reference)
-  const tasks = [...own, ...known].filter(isNamed)
+  const tasks = [...own, ...store.list('tasks')].filter(isNamed)
   if (service === undefined && tasks.length === 0)
     throw new SwarmError('NOT_FOUND', `no such task or service: ${reference}`)
   const rank = (task: Task): number => {
