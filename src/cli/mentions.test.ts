@@ -134,6 +134,8 @@ test('a suggested command keeps the selected swarm, unless it is for another mac
     'run skein status on another manager',
     '    skein swarm join --token SWMTKN-1-a 10.0.0.1:2377',
     'waiting for skein deploy to fill the volume',
+    "waiting for 'skein* service promote web'",
+    'this daemon is too old for "skein ui"',
     'run: skein -H ssh://b node ls',
     "skein: 'skein ps' failed\n\nUsage:  skein ps\n\nRun 'skein ps --help' or 'skein help labels'",
     'Last log lines (see all: skein* logs a):\n  run: skein status\nSee: skein* status',

@@ -78,7 +78,7 @@ async function createRoot(context: CommandContext, args: Arguments): Promise<voi
   if ((await fetchFiles(context)) !== undefined) {
     throw new CommandError(
       'the swarm already has a trust repository; to sign for it from this machine, run skein ' +
-        'trust init --root FILE, or to start over, skein trust reset',
+        'trust init --root FILE, or to start over, run skein trust reset',
     )
   }
   if ((await directory.read()) !== undefined) {
