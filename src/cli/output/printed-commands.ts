@@ -11,7 +11,7 @@ import type { Console, HostChoice } from '../parser/command.ts'
 import { findEntry } from '../parser/entry.ts'
 
 /** A command follows a quote, a colon, an operator or a word that presents it. */
-const PUNCTUATION = /^ *|(?<!^skein: |too old for )[`'"(]|(?:(?<!^Usage):|[|→$]|&&) /
+const PUNCTUATION = /^ *|(?<!^skein: |too old for )[`'"(]|(?:(?<!^Usage):|[|\u2192$]|&&) /
 const WORD = /\b(?:[Rr]un|[Uu]se|[Ss]ee|with|or|then|and|in) /
 const COMMAND = new RegExp(
   `(?<=${PUNCTUATION.source}|${WORD.source})skein (?=([a-z][^\`;|)\\n]*))`,
