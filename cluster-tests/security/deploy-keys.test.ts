@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import test from 'ava'
 import { SKEIN, run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
+import { STACK_LABEL } from '../../src/store/specs/spec.ts'
 import { loadBase, sourceFolder, type Files } from '../builds/fixture.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 
@@ -93,15 +94,16 @@ serial('a CI job deploys, updates and rolls back its stack once it has the grant
 serial("a key is refused other volumes, other images and the swarm's commands", async (t) => {
   // No service uses this volume, so only the worker knows it.
   await skeinOk(worker, 'volume', 'create', 'shop_old')
-  const service = (text: string) => ({ 'compose.yaml': `name: shop\nservices: {x: ${text}}` })
+  const binding = ['type=none', 'o=bind', `device=${folder}`].map((option) => `--opt=${option}`)
+  await skeinOk(worker, 'volume', 'create', `--label=${STACK_LABEL}=shop`, ...binding, 'shop_bound')
+  const service = (text: string, rest = '') => ({
+    'compose.yaml': `name: shop\nservices: {x: ${text}}\n${rest}`,
+  })
+  const volume = (name: string) =>
+    service(`{image: "base:1", volumes: ["${name}:/x"]}`, `volumes: {${name}: {}}`)
   const refusals: [Files, RegExp][] = [
-    [
-      {
-        'compose.yaml': `${service('{image: "base:1", volumes: ["old:/x"]}')['compose.yaml']}
-volumes: {old: {}}`,
-      },
-      /new volume shop_old \(it exists on .*, outside the key's stacks\)/,
-    ],
+    [volume('old'), /new volume shop_old \(it exists on .*, outside the key's stacks\)/],
+    [volume('bound'), /new volume shop_bound \(it exists on .* with driver options\)/],
     [service('{image: "base:1", privileged: true}'), /privileged mode is not allowed/],
     [service('{image: "base:2", build: web}'), /may not store images as base/],
     [

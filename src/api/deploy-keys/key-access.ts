@@ -7,7 +7,7 @@ import type { ApiRequest, KeyLimits } from '../../http/request.ts'
 import { repositoryName } from '../../policy/deploy-keys/grants.ts'
 import { imageOwner, imageUseExcesses, recordedOwner } from '../../policy/deploy-keys/key-images.ts'
 import { isOwnVolumeName, mayBeSameVolume } from '../../policy/deploy-keys/key-mounts.ts'
-import { usesVolume, volumeNames } from '../../policy/deploy-keys/key-mounts.ts'
+import { optionsOf, usesVolume, volumeMounts } from '../../policy/deploy-keys/key-mounts.ts'
 import { KeyScope, type Excess } from '../../policy/deploy-keys/key-scope.ts'
 import { isBackupSecret, isOwnServiceName } from '../../policy/deploy-keys/profile.ts'
 import { isPlainNetwork, serviceExcesses } from '../../policy/deploy-keys/profile.ts'
@@ -130,18 +130,24 @@ export class KeyAccess implements KeyLimits {
   /** Only the nodes know the volumes that no service uses, and the stack recorded in each. */
   async #takenVolumes(spec: ServiceSpec): Promise<Excess[]> {
     const { scope } = this
-    const names = volumeNames(spec).filter((name) => {
-      return (
-        !scope.isGranted(`volume=${name}`) &&
-        !usesVolume(scope, name) &&
-        isOwnVolumeName(scope, name)
-      )
+    const mounts = volumeMounts(spec).filter((mount) => {
+      const { Source: name = '' } = mount
+      const isUnchecked = !scope.isGranted(`volume=${name}`) && !usesVolume(scope, mount)
+      return isUnchecked && isOwnVolumeName(scope, name)
     })
-    if (names.length === 0) return []
+    if (mounts.length === 0) return []
     const { Volumes: volumes, Warnings: silences } = await this.#inventory()
-    return names.flatMap((name) => {
-      const other = volumes.find((each) => mayBeSameVolume(name, each.Name) && !scope.owns(each))
-      const reason = other ? `it exists on ${other.Node}, outside the key's stacks` : silences[0]
+    return mounts.flatMap((mount) => {
+      const { Source: name = '' } = mount
+      const existing = volumes.filter((each) => mayBeSameVolume(name, each.Name))
+      const foreign = existing.find((each) => !scope.owns(each))
+      // A mount without options accepts those of the volume, which may bind a path of the node.
+      const isPlain = Object.keys(optionsOf(mount)).length === 0
+      const external = existing.find(({ HasOptions }) => isPlain && HasOptions)
+      const reason =
+        (foreign && `it exists on ${foreign.Node}, outside the key's stacks`) ??
+        (external && `it exists on ${external.Node} with driver options`) ??
+        silences[0]
       const subject = `the new volume ${name} (${reason})`
       return reason === undefined ? [] : { field: 'Mounts', subject, grants: [`volume=${name}`] }
     })

@@ -86,8 +86,9 @@ function usableImages(key: string): Check {
 const mountedVolume: Check = ({ scope }, request) => {
   const name = parameter(request, 'name')
   const isMounted = scope.services.some(({ spec }) => volumeNames(spec).includes(name))
-  const isAllowed = scope.stackForName(name) !== undefined || scope.isGranted(`volume=${name}`)
-  if (!isMounted || !isAllowed) throw scope.denial(`write to volume ${name}`, [`volume=${name}`])
+  const isOwn = isMounted && scope.stackForName(name) !== undefined
+  if (isOwn || scope.isGranted(`volume=${name}`)) return
+  throw scope.denial(`write to volume ${name}`, [`volume=${name}`])
 }
 
 const newVolume: Check = ({ scope }, request) => {
@@ -178,9 +179,9 @@ const RULES: Readonly<Record<string, Rule>> = {
   'POST /skein/nodes/{node}/volumes/{name}/edits': { checks: [mountedVolume, confined] },
 
   // The handlers that store images check their names (`KeyAccess.claimImages`).
-  'POST /build': { checks: [nodeBuilds] },
-  'POST /skein/packs/check': OPEN,
-  'POST /skein/packs/import': OPEN,
+  'POST /build': { checks: [nodeBuilds, confined] },
+  'POST /skein/packs/check': { checks: [confined] },
+  'POST /skein/packs/import': { checks: [confined] },
   'POST /skein/packs/prepare': { checks: [usableImages('image')] },
   'GET /images/get': { checks: [usableImages('names')] },
   'GET /images/{name*}/json': { checks: [usableImageOrId], view: imageView },

@@ -48,6 +48,8 @@ export interface ListedVolumeJson extends VolumeLocationJson {
    */
   readonly Presence: 'present' | 'missing' | 'unknown'
   readonly Labels: Readonly<Record<string, string>>
+  /** Set if it has driver options, so that its files are stored elsewhere. */
+  readonly HasOptions?: boolean
   /** The names of the services and standalone containers that use it. */
   readonly Users: readonly string[]
   readonly SizeBytes?: number | undefined

@@ -10,6 +10,7 @@ export const MEASURING_MS = 10_000
 const nodeVolume = z.object({
   Name: z.string(),
   Labels: z.record(z.string(), z.string()),
+  HasOptions: z.boolean().optional(),
   /** The names of the standalone containers that use it. */
   Containers: z.array(z.string()),
   /** The names of the services whose containers use it, including exited ones. */
@@ -34,7 +35,8 @@ export async function describeVolumes(
 ): Promise<NodeVolumeJson[]> {
   const usersOf = await volumes.users()
   const byId = new Map(containers.list().map((container) => [container.id, container]))
-  return listed.map(({ name: Name, labels: Labels = {}, copy }) => {
+  return listed.map((volume) => {
+    const { name: Name, labels: Labels = {}, copy } = volume
     const users = usersOf(Name).flatMap((id) => byId.get(id) ?? [])
     // The tasks that an update has replaced still hold the volume.
     const services = users.flatMap(({ task, local }) =>
@@ -43,6 +45,7 @@ export async function describeVolumes(
     return {
       Name,
       Labels,
+      ...(!isStoredLocally(volume) && { HasOptions: true }),
       Containers: users.flatMap(({ name, local }) => (local === undefined ? [] : name)),
       Services: [...new Set(services)],
       Copy: copy && { NodeID: copy.nodeId, CopiedAt: copy.copiedAt },

@@ -75,6 +75,7 @@ function listLocations(store: StoreView, evidence: VolumeEvidence): ListedVolume
       ...location,
       Presence: disk === undefined ? absence : 'present',
       Labels: disk?.Labels ?? {},
+      ...(disk?.HasOptions === true && { HasOptions: true }),
       Users: [...new Set(users)].toSorted(byName),
       SizeBytes: disk?.SizeBytes,
       Copies: Role === 'leftover' ? [] : copies.filter(({ CopyOf }) => CopyOf === NodeID),

@@ -12,7 +12,7 @@ import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
 import { isHostAccess, parseGrant } from '../../policy/deploy-keys/grants.ts'
 import { KeyScope } from '../../policy/deploy-keys/key-scope.ts'
-import { serviceExcesses } from '../../policy/deploy-keys/profile.ts'
+import { isBackupSecret, serviceExcesses } from '../../policy/deploy-keys/profile.ts'
 import { requiredFormat } from '../../store/features.ts'
 import { STACK_LABEL } from '../../store/specs/spec.ts'
 import type { DeployKey } from '../../store/tables/deploy-keys.ts'
@@ -109,6 +109,11 @@ function missingGrants(scope: KeyScope): string[] {
   return scope.refused(excesses).flatMap((excess) => excess.grants.slice(0, 1))
 }
 
+function ownBackupSecrets(scope: KeyScope): string[] {
+  const own = scope.store.list('secrets').filter(({ spec }) => scope.owns(spec))
+  return own.map(({ spec }) => spec.Name).filter((secret) => isBackupSecret(scope, secret))
+}
+
 function changedKeyJson(store: StoreView, key: DeployKey): ChangedKeyJson {
   const scope = new KeyScope(store, key)
   const missing = missingGrants(scope)
@@ -120,6 +125,11 @@ function changedKeyJson(store: StoreView, key: DeployKey): ChangedKeyJson {
     ...(risky.length > 0
       ? [`these grants reach beyond the containers, and may lead to root: ${risky.join(', ')}`]
       : []),
+    ...ownBackupSecrets(scope).map(
+      (secret) =>
+        `secret ${secret} says where backups go, and the key may have set it before it had the ` +
+        `grant; unless you set it, replace it: skein secret rotate ${secret} FILE`,
+    ),
     ...(missing.length > 0
       ? [`the key cannot deploy what runs now. To allow it, run: ${scope.grantCommand(missing)}`]
       : []),

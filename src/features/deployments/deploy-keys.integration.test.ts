@@ -84,6 +84,7 @@ test('a key deploys, inspects and rolls back its stack, under its own name', asy
   for (const line of ['stack ls', 'service ls', 'stack ps s', 'secret ls', 'network ls', 'status'])
     t.notRegex(await skein(line), /bank/, line)
   t.regex(await skein('service inspect s_app'), /"Image": "app:1"/)
+  t.regex(await skein('inspect s_app'), /"Image": "app:1"/)
   t.regex(await skein('explain s_app'), /s_app/)
 })
 
@@ -173,6 +174,18 @@ const REFUSED: Record<string, [object, RegExp, string?]> = {
     /mounting \//,
     'path=/',
   ],
+  'a read-only binding volume': [
+    web(
+      { volumes: ['x:/x:ro'] },
+      { volumes: { x: { driver_opts: { type: 'none', o: 'bind', device: '/srv' } } } },
+    ),
+    /--allow path=\/srv(?!:ro)/,
+  ],
+  'an option for mount(8)': [
+    volume({ driver_opts: { type: 'tmpfs', device: 'tmpfs', o: 'size=1m,X-mount.subdir=a' } }),
+    /unknown option of a tmpfs/,
+  ],
+  "a node's sysctl": [web({ sysctls: { 'vm.swappiness': 1 } }), /vm.swappiness for the whole node/],
   'a share': [
     volume({ driver_opts: { type: 'nfs', o: 'addr=nas', device: ':/bank' } }),
     /share :\/bank/,
@@ -193,6 +206,12 @@ const REFUSED: Record<string, [object, RegExp, string?]> = {
   "another's port": [web({ ports: ['9000:80'] }), /9000/],
   "another's image": [web({ image: 'bank/db:1' }), /image bank\/db/, 'image=bank/db'],
   'a loaded image': [web({ image: 'loaded:1' }), /image loaded/, 'image=loaded'],
+  "the node's registry": [
+    web({ image: '127.0.0.1:5000/loaded:1' }),
+    /image 127.0.0.1:5000\/loaded/,
+    'image=127.0.0.1:5000/loaded',
+  ],
+  'another spelling of it': [web({ image: '127.1:5000/loaded:1' }), /image 127.1:5000/],
   'an image ID': [web({ image: '3f' }), /image 3f/],
   "another's volume": [volume({ name: 'bank_vault' }), /volume bank_vault/, 'volume=bank_vault'],
   "another's network": [
@@ -322,10 +341,29 @@ test('a grant allows exactly what it names', async (t) => {
 })
 
 test('a new volume needs a grant while a node cannot say whether it has one', async (t) => {
-  const { deploy, allow } = await withKey(t)
+  const { deploy, allow, call } = await withKey(t)
   t.regex(await deploy(volume({})).end(1), /new volume s_x \(.*did not list its volumes/)
+  // A deployment compares its files with a volume that a removed service has left behind.
+  const edit = () => call('POST', '/skein/nodes/n0/volumes/s_x/edits', { Files: [] })
+  t.regex((await edit()).text, /may not write to volume s_x.*--allow volume=s_x/)
   await allow('volume=s_x')
+  t.notRegex((await edit()).text, /may not/)
   await deploy(volume({})).end()
+})
+
+test('settings that stay within a container need no grant', async (t) => {
+  const { deploy } = await withKey(t, ['runtime=process', 'volume=s_x'])
+  const sysctls = { 'net.core.somaxconn': 1024, 'kernel.shmmax': 1024, 'fs.mqueue.msg_max': 9 }
+  const x = { driver_opts: { type: 'tmpfs', device: 'tmpfs', o: 'size=100m,uid=1000' } }
+  const settings = { image: 'ghcr.io/shop/web:1', sysctls, volumes: ['x:/x'] }
+  t.regex(await deploy(web(settings, { volumes: { x } })).end(), /converged/)
+})
+
+test('granting a backup repository warns if the key may have written its secret', async (t) => {
+  const { deploy, asAdmin, call } = await withKey(t)
+  await deploy(web({ secrets: ['nas'] }, { secrets: { nas: { content: 'mine' } } })).end()
+  const { text } = await asAdmin(() => call('POST', '/skein/keys/ci', { Allow: ['backup=nas'] }))
+  t.regex(text, /secret s_nas says where backups go, and the key may have set it/)
 })
 
 test('a key cannot redirect the backups that it may schedule', async (t) => {
@@ -346,9 +384,13 @@ test('a key cannot redirect the backups that it may schedule', async (t) => {
 })
 
 test('a key neither changes a privileged stack nor rolls back to one', async (t) => {
-  const { deploy, asAdmin, skein, service } = await withKey(t)
+  const { deploy, asAdmin, skein, service, call, allow } = await withKey(t)
   await asAdmin(() => deploy(web({ volumes: ['/var/run/docker.sock:/x'] })).end())
   t.regex(await deploy(web()).end(1), /more access to the nodes than the key: service s_web: mount/)
+  // The service would run an image that the key stores under its tag.
+  await allow('node-builds')
+  for (const path of ['/build?t=s-web', '/skein/packs/check', '/skein/packs/import'])
+    t.regex((await call('POST', path)).text, /more access to the nodes than the key/, path)
   await asAdmin(() => deploy(web()).end())
   const before = service('web')
   t.regex(
@@ -356,6 +398,17 @@ test('a key neither changes a privileged stack nor rolls back to one', async (t)
     /may not restore service s_web[^]*Nothing was changed/,
   )
   t.deepEqual(service('web'), before)
+})
+
+test('a key waits until an update has removed the privileges of its stack', async (t) => {
+  const { deploy, asAdmin, waitFor, service, swarm } = await withKey(t)
+  swarm.behaviours.set('web:2', 'reject')
+  await asAdmin(async () => {
+    await deploy(web({ cap_add: ['SYS_ADMIN'] })).end()
+    await deploy(web({ image: 'web:2' }), 'deploy -d').end()
+  })
+  await waitFor(() => service('web')?.updateStatus?.state === 'paused')
+  t.regex(await deploy(web()).end(1), /s_web, before its unfinished update: adding CAP_SYS_ADMIN/)
 })
 
 test('revoking a key stops its deployment', async (t) => {

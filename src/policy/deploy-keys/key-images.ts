@@ -1,5 +1,7 @@
 /** Decides which images a deploy key may use, and under which names it may store them. */
+import { registryHost } from '../../formats/image-registry.ts'
 import { tryParseReference } from '../../image/oci/reference.ts'
+import { isLoopbackAddress } from '../../store/port-addresses.ts'
 import { LOCAL_REPOSITORIES_MAX, localRepositoryId } from '../../store/tables/local-repositories.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { repositoryName } from './grants.ts'
@@ -49,8 +51,14 @@ function useGrants(name: string): string[] {
 function mayUse(scope: KeyScope, name: string): boolean {
   if (MAY_BE_ID.test(name)) return false
   if (isUsedBy(scope.services, name) || imageOwner(scope, name) !== undefined) return true
-  if (isLocal(scope, name)) return false
+  if (isLocal(scope, name) || isOnLoopback(name)) return false
   return !name.includes('/') || !(isKnown(scope, name) || isUsedBy(scope.otherServices, name))
+}
+
+/** A node's own registry serves every image of the swarm, and asks its daemon for no password. */
+function isOnLoopback(name: string): boolean {
+  const host = URL.parse(`https://${registryHost(name) ?? ''}`)?.hostname ?? ''
+  return host === 'localhost' || isLoopbackAddress(host.replaceAll(/[[\]]/g, ''))
 }
 
 function isUsedBy(services: readonly Service[], name: string): boolean {

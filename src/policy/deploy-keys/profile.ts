@@ -39,6 +39,10 @@ export const KNOWN_LABELS: ReadonlySet<string> = new Set(
     .map((name) => `skein.${name}`),
 )
 
+/** The kernel keeps these for each container. Not every runtime refuses the others. */
+const NAMESPACED_SYSCTL =
+  /^(?:(?:net|fs\.mqueue)(?:[./][\w-]+)+|kernel\.(?:domainname|sem|(?:msg|shm)\w+))$/
+
 /** The spec must have its `RunOptions` and the IDs of its networks, as when it is stored. */
 export function serviceExcesses(scope: KeyScope, spec: ServiceSpec): Excess[] {
   const { ContainerSpec: container, RunOptions: access = {} } = spec.TaskTemplate
@@ -64,6 +68,13 @@ export function serviceExcesses(scope: KeyScope, spec: ServiceSpec): Excess[] {
     ...(container.Mounts ?? []).flatMap((mount, index) =>
       mountExcesses(scope, mount, `${fieldName('service', 'mounts')}[${index}]`),
     ),
+    ...Object.keys(container.Sysctls ?? {})
+      .filter((name) => !NAMESPACED_SYSCTL.test(name))
+      .map((name) => ({
+        field: 'TaskTemplate.ContainerSpec.Sysctls',
+        subject: `setting ${name} for the whole node`,
+        grants: ['privileged'],
+      })),
     ...runtimeExcesses(scope, spec),
     ...labelExcesses(scope, spec),
     ...referenceExcesses(scope, spec),
@@ -75,11 +86,18 @@ export function serviceExcesses(scope: KeyScope, spec: ServiceSpec): Excess[] {
  * while one of its stacks has more access to the nodes than the key. @throws PERMISSION_DENIED
  */
 export function assertStacksConfined(scope: KeyScope): void {
-  const excesses = scope.services.flatMap(({ spec }) =>
-    serviceExcesses(scope, spec)
+  const hostAccess = (spec: ServiceSpec, note = ''): Excess[] =>
+    scope
+      .refused(serviceExcesses(scope, spec))
       .filter(({ grants }) => grants.some(isHostAccess))
-      .map((excess) => ({ ...excess, field: `service ${spec.Name}` })),
-  )
+      .map((excess) => ({ ...excess, field: `service ${spec.Name}${note}` }))
+  const excesses = scope.services.flatMap(({ spec, previousSpec, updateStatus }) => {
+    const current = hostAccess(spec)
+    // Until an update has finished, the previous spec may still have tasks, or be restored.
+    const isUnfinished = updateStatus?.state.endsWith('completed') === false
+    if (current.length > 0 || !isUnfinished || previousSpec === undefined) return current
+    return hostAccess(previousSpec, ', before its unfinished update')
+  })
   scope.assertGranted('change a stack that has more access to the nodes than the key', excesses)
 }
 

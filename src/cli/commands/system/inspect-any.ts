@@ -69,9 +69,9 @@ async function loadAny(api: SwarmApi, reference: string, loaders: typeof LOADERS
 
 /**
  * Whether the search continues after an error: there is no such object, this node is not a manager,
- * or the name is not a valid image reference.
+ * the name is not a valid image reference, or the caller is a deploy key, which sees no volumes.
  */
 function isOtherType(type: string, { status, message }: ApiError): boolean {
-  if (status === 404 || status === 503) return true
+  if (status === 404 || status === 503 || (type === 'volume' && status === 403)) return true
   return type === 'image' && status === 400 && !message.includes('ambiguous')
 }
