@@ -1,6 +1,6 @@
-/** Checks recovery with `--force-new-cluster` after most managers are permanently lost. */
+/** Checks commands without a quorum, and recovery with `--force-new-cluster`. */
 import test from 'ava'
-import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
+import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
@@ -100,5 +100,45 @@ test.serial(
       /web +global/,
       'recovery must also work with autolock enabled',
     )
+  },
+)
+
+test.serial(
+  'without a quorum, commands find the container that runs on this node now',
+  async (t) => {
+    await using swarm = new TestSwarm(2, 96)
+    await swarm.start()
+    await swarm.form(2)
+    await swarm.loadImage()
+    const node = swarm.node(0)
+    const ok = (command: string): Promise<string> => skeinOk(node, ...command.split(' '))
+    const create = 'service create --detach --name web --replicas 2 --replicas-max-per-node 1'
+    const script = ['sh', '-c', 'echo started $TASK; exec sleep 1000']
+    const flags = ['--restart-delay=0s', '--env=TASK={{.Task.ID}}', IMAGE]
+    await skeinOk(node, ...create.split(' '), ...flags, ...script)
+    await swarm.untilRunning(node, 2)
+    await swarm.node(1).kill('SIGKILL')
+    const localId = async (): Promise<string> =>
+      (await ok('ps --filter node=n1 --quiet --no-trunc')).trim()
+    const first = await localId()
+    await ok(`kill ${first}`)
+    const id = await until('exec to reach the successor', async () => {
+      const [, task] = /TASK=(\w+)/.exec(await ok('exec web env')) ?? []
+      return task !== first && task
+    })
+    t.is(await localId(), id)
+    t.is((await ok('inspect --type container --format {{.Id}} web')).trim(), id)
+    t.regex(await ok('cp web:/etc/hostname -'), new RegExp(id.slice(0, 12)))
+    const rows = await ok(
+      'service ps --no-trunc --format {{.ID}}:{{.DesiredState}}:{{.CurrentState}} web',
+    )
+    t.regex(rows, new RegExp(`${id}:Running:Running[^]*${first}:Shutdown:Failed`))
+    const [, slot] = /web\.(\d)/.exec(await ok('ps --filter node=n1 --format {{.Names}}')) ?? []
+    t.is(await ok(`logs --raw web.${slot}`), `started ${id}`)
+    // The other node's log is missing, so the command fails after it has printed these.
+    const { stdout } = await skein(node, 'service', 'logs', '--raw', 'web')
+    t.is(stdout, `started ${first}\nstarted ${id}\n`)
+    const checked = await api(node.socket, 'POST', `/skein/port-forward/${id}/check`)
+    t.deepEqual(checked, { Task: `web.${slot}`, Node: 'n1' })
   },
 )
