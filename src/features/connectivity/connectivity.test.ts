@@ -138,6 +138,11 @@ test("explain --to prefers the client's own stack, and advises a change that a d
   add('shop', 'web', 'front')
   add('shop', 'db', 'data')
   add('blog', 'db', 'back')
+  const side = serviceSpec('shop_side', 1, {
+    Labels: { [STACK_LABEL]: 'shop' },
+    TaskTemplate: { ...serviceSpec('').TaskTemplate, RunOptions: { networkOwner: 'shop_db' } },
+  })
+  writeTo(store, { type: 'create', table: 'services', object: serviceDraft('side', side) })
   const nodes: Nodes = {
     resolve: async () => ({ source: 'unknown', addresses: [], backends: [] }),
     probe: async () => [],
@@ -158,6 +163,7 @@ test("explain --to prefers the client's own stack, and advises a change that a d
     `In the file of stack shop, add ${network} to the networks of web, and deploy it again.`,
   ]
   t.deepEqual(await advice('db:80'), edit('data'))
+  t.deepEqual(await advice('side:80'), ['Connect to shop_db instead.'])
   t.deepEqual(await advice('blog_db:80'), edit('the external network back'))
 })
 

@@ -8,6 +8,7 @@ import { STACK_LABEL } from '../../store/specs/spec.ts'
 import { shownTasks, type TaskFilter } from '../../store/specs/standby.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
+import { servicesNamed } from '../../store/task-names.ts'
 import type { StoreView } from '../../store/view.ts'
 import { hasStarted, isHealthy } from '../../network/dns/service-names.ts'
 import type { PROBE_METHOD, RESOLVE_METHOD, SOCKETS_METHOD } from './methods.ts'
@@ -138,7 +139,10 @@ function findTarget(
     const near = named.filter((service) => sharedNetworks(store, client, service).length > 0)
     // Many stacks have a `db`, and the client's own is the one that is meant.
     const stack = store.get('services', client.serviceId)?.spec.Labels?.[STACK_LABEL]
-    const siblings = named.filter(({ spec }) => spec.Labels?.[STACK_LABEL] === stack)
+    // A service with `network_mode` has no aliases.
+    const siblings = [...new Set([...named, ...servicesNamed(store, `${stack}_${host}`)])].filter(
+      ({ spec }) => spec.Labels?.[STACK_LABEL] === stack,
+    )
     const services = [near, siblings].find((each) => each.length > 0) ?? named
     return { services, addresses: [], isWholeService: true }
   }
