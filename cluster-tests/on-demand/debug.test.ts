@@ -92,6 +92,8 @@ test('a session leaves nothing behind, and a cut-off node records it later', asy
 
   hosts.setLink(1, 'down')
   t.is(await skeinOk(worker, 'debug', '--image', BARE_IMAGE, 'web.1', '/sleep', '0'), '')
+  await until('the manager to notice', async () => (await cli('node ls')).includes('Down'))
+  t.regex((await skein(manager, 'debug', 'web')).stderr, /web.1 runs on node n2, .* on that node/)
   await worker.restart()
   hosts.setLink(1, 'up')
   await until(

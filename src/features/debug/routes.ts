@@ -7,7 +7,7 @@ import { relayToNode } from '../../api/nodes/node-requests.ts'
 import { lookupForNewImage } from '../../api/services/image-lookup.ts'
 import { isUnresolvedError, pinTemplate, resolveReference } from '../../api/services/image-pin.ts'
 import { wallTimeText } from '../../base/clock.ts'
-import { SwarmError, ignoreCode, preconditionError } from '../../base/errors.ts'
+import { SwarmError, ignoreCode, isSwarmError, preconditionError } from '../../base/errors.ts'
 import { printableLine } from '../../base/printable.ts'
 import { prefetchActions } from '../../control/commands/prefetch.ts'
 import { decode } from '../../http/decode.ts'
@@ -74,6 +74,11 @@ async function relay(
     body: Readable.from([bytes]),
     caller: request.caller ?? { user: '', access: 'change' },
     signal: request.signal,
+  }).catch((cause: unknown) => {
+    if (!isSwarmError(cause, 'UNAVAILABLE')) throw cause
+    const { hostname } = node.description
+    const problem = `${slotName(task)} runs on node ${hostname}, which is unreachable`
+    throw new SwarmError('UNAVAILABLE', `${problem}; run the command on that node`, { cause })
   })
 }
 

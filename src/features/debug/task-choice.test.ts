@@ -20,5 +20,7 @@ test('debug finds a task by the name that explain prints for it', (t) => {
   const choose = (name: string): Task => chooseTask(components, { store, nodeId: 'here' }, name)
   t.is(choose('web.host-b').id, 'task-b')
   t.is(choose('web.a').id, 'task-a')
+  writeTo(store, { type: 'create', table: 'tasks', object: taskDraft('new', { slot: 3 }) })
+  t.throws(() => choose('new'), { message: /^web\.3 has no running task/ })
   t.throws(() => choose('web.host-c'), { code: 'NOT_FOUND' })
 })

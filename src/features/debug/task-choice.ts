@@ -3,7 +3,7 @@ import type { ApiComponents } from '../../api/components.ts'
 import { SwarmError, preconditionError } from '../../base/errors.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { hasFullName, servicesNamed, slotNames } from '../../store/task-names.ts'
+import { hasFullName, servicesNamed, slotName, slotNames } from '../../store/task-names.ts'
 
 /**
  * Prefers this node's containers, which the replica of a cut-off node may not know about.
@@ -35,6 +35,9 @@ export function chooseTask(
     .filter(({ status }) => status.container !== undefined && !isTerminal(status.state))
     .toSorted((a, b) => rank(a) - rank(b) || a.slot - b.slot)
   if (first !== undefined) return first
-  const advice = `to see why, run: skein explain ${tasks[0]?.serviceName ?? reference}`
-  throw preconditionError(`${reference} has no running task; ${advice}`)
+  const [named] = tasks
+  const advice = `to see why, run: skein explain ${named?.serviceName ?? reference}`
+  // A manager relays the request with the task's ID, which the user has not typed.
+  const name = named?.id === reference ? slotName(named) : reference
+  throw preconditionError(`${name} has no running task; ${advice}`)
 }
