@@ -608,7 +608,7 @@ test('labels are accepted with any case, spacing or quotes, and bad values are r
     'skein.schedule.missed': '5s',
     'skein.schedule.after': 'db:healthy',
   }
-  t.deepEqual(new Set(invalidLabels(invalid).keys()), new Set(Object.keys(invalid)))
+  t.deepEqual([...invalidLabels(invalid).keys()].toSorted(), Object.keys(invalid).toSorted())
   t.is(parseCron({ expression: '0 0 30 2 *', timezone: 'UTC' }), 'no date matches it')
   t.is(parseCron({ expression: '0 25 * * *', timezone: 'UTC' }), 'Invalid value for hour: 25')
 })
