@@ -80,7 +80,8 @@ export const remove: Command = {
       await waitForRollout(context.client, { reporter: progress.reporter('swarm'), timeoutMs })
     }
     const inventory = await readInventoryFor(context, text)
-    const target = findTarget(context, inventory, text)
+    const exact = args.flag('gone') ? exactTarget(inventory, text) : undefined
+    const target = exact ?? findTarget(context, inventory, text)
     const reporter = progress.reporter(target.label)
     const removal = { context, args, inventory, target, reporter, timeoutMs }
     try {
@@ -101,6 +102,14 @@ async function readInventoryFor(context: CommandContext, text: string): Promise<
     if (!text.includes('@') || !(error instanceof CommandError)) throw error
     return { nodes: [], ownId: '', hosts: new Map() }
   }
+}
+
+/** Accepts any name that `skein status` prints, even one that is not an SSH destination. */
+function exactTarget({ nodes }: Inventory, label: string): Target | undefined {
+  const [node, other] = nodes.filter((each) =>
+    [nodeName(each), each.Description.Hostname].includes(label),
+  )
+  return node === undefined || other !== undefined ? undefined : { label, node, host: '' }
 }
 
 /** Also finds a machine by the name that it had before an interrupted removal. */
@@ -127,8 +136,12 @@ async function removeGone(removal: Removal): Promise<void> {
   await confirm(removal, await strandedData(manager, node.ID, { willDrain: false }))
   // Its volumes cannot move, so there is nothing to wait for.
   await removeNode(manager, node, removal)
-  redirectContexts(removal, node, context.client.host)
-  forgetMachine(context.environment, target.host)
+  // A host that merely has the node's name may belong to another swarm.
+  const host = inventory.hosts.get(node.ID)
+  if (host !== undefined) {
+    redirectContexts({ ...removal, target: { ...target, host } }, node, context.client.host)
+    forgetMachine(context.environment, host)
+  }
   reporter.step(
     'Skein was not uninstalled. If the machine was stolen, run "skein swarm ca --rotate", and ' +
       'replace the secrets that it had.',
