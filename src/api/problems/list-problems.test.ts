@@ -132,6 +132,24 @@ test('reasons and task errors name nodes, even one that has been removed', async
   check()
 })
 
+test("a namesake's ID stays in advice, and a host name is quoted once", async (t) => {
+  const { swarm, sources } = await start()
+  const [first, second, third] = ['a', 'b', 'c'].map((letter) => letter.repeat(25))
+  for (const id of [first, second, third]) {
+    const { description, ...draft } = nodeDraft(defined(id, 'ID'))
+    const hostname = id === third ? 'back office' : 'till'
+    const limitations = [{ isFailure: true, affects: [], message: 'x', advice: `see ${id}` }]
+    const object = { ...draft, description: { ...description, hostname, limitations } }
+    swarm.write([{ type: 'create', table: 'nodes', object }])
+  }
+  const advice = statusReport(sources).Problems.map(({ Advice }) => Advice)
+  t.deepEqual(advice.filter((text) => text.startsWith('see ')).toSorted(), [
+    "see 'back office'",
+    `see ${first}`,
+    `see ${second}`,
+  ])
+})
+
 test('a node that has missed an update is reported until it has caught up', async (t) => {
   const { swarm, create, problems, kinds } = await start(2)
   const id = await create({ ...serviceSpec('agent'), Mode: { Global: {} } })

@@ -1,5 +1,4 @@
 /** Derives the problems from this node's replica and its own state, without the data key. */
-import { shellWord } from '../../base/wording.ts'
 import { nodeReference, withHostnames } from '../../control/volumes/move-text.ts'
 import type { StoreView } from '../../store/view.ts'
 import { copyProgress } from './copy-progress.ts'
@@ -46,7 +45,7 @@ function withNodeNames(store: StoreView | undefined, report: StatusReport): Stat
   const named = (problem: Problem): Problem => ({
     ...problem,
     Reason: withHostnames(store, problem.Reason),
-    Advice: withHostnames(store, problem.Advice, (id) => shellWord(nodeReference(store, id))),
+    Advice: withHostnames(store, problem.Advice, (id) => nodeReference(store, id)),
     ...(problem.Includes && { Includes: problem.Includes.map(named) }),
   })
   return { ...report, Problems: report.Problems.map(named) }

@@ -109,7 +109,7 @@ export function quorumLost({ unreachable }: Quorum, leaderWork: readonly string[
     'services keep running, but the swarm cannot be changed from here' +
     (work === '' ? '' : `; ${work} have stopped, unless the other managers have a quorum`)
   const Advice =
-    "check this node's network, and the status on another manager; " +
+    "check this node's network, and another manager's status; " +
     'if the managers are down, start them; ' +
     'only if they are gone for good: skein swarm init --force-new-cluster'
   return { Kind: 'quorum-lost', ...MANAGERS, State: 'down', Reason, Advice }

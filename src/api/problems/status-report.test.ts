@@ -63,7 +63,7 @@ test('without a quorum, status advises forcing a new cluster only as a last reso
   t.regex(problem?.Reason ?? '', /cannot reach a majority .*\(unreachable: n2, n3\)/)
   t.regex(
     problem?.Advice ?? '',
-    /^check this node's network, and the status on another manager;.* only if .*--force-new-cluster$/,
+    /^check this node's network, and another manager's status;.* only if .*--force-new-cluster$/,
   )
 })
 

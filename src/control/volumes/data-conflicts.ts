@@ -206,7 +206,7 @@ export function splitTrouble(data: SlotDataView): VolumeTrouble | undefined {
 }
 
 function choiceFlags(data: SlotDataView, nodeId: string): string {
-  return withSlot(data, `--node ${shellWord(nodeReference(data.store, nodeId))}`)
+  return withSlot(data, `--node ${nodeReference(data.store, nodeId)}`)
 }
 
 function withSlot({ service: { spec }, slot, record }: SlotDataView, flags: string): string {

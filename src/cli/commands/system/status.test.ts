@@ -2,7 +2,7 @@ import test from 'ava'
 import { SILENT_MESSAGE } from '../../../store/tables/nodes.ts'
 import { nodeDraft } from '../../../store/testing/fixtures.ts'
 import type { Action } from '../../../store/transactions/transaction.ts'
-import { manager, skein } from '../../testing/skein.ts'
+import { manager, runInProcess, skein } from '../../testing/skein.ts'
 import { shownProblems } from './status.ts'
 
 test('the status of 100 sites fits on a screen, and offline ones hide no other problem', async (t) => {
@@ -54,4 +54,23 @@ test('outages are shown first, and notices hide neither them nor a stuck move', 
   const kinds = shownProblems({ Problems }).map(({ Kind }) => Kind)
   t.deepEqual(kinds.slice(0, 3), ['replicas-missing', 'volume-move-stuck', 'quorum-at-risk'])
   t.is(kinds.length, 8)
+})
+
+test('the advice to force a new cluster keeps the selected swarm', async (t) => {
+  const fixture = await manager()
+  t.teardown(() => fixture.close())
+  const { swarm, socketPath } = fixture
+  for (const id of ['b', 'c'])
+    await swarm.addNode({ id, hostname: id, role: 'manager', host: '127.0.0.2' })
+  const { description, ...draft } = nodeDraft('full')
+  const object = { ...draft, description: { ...description, isLowOnDisk: true } }
+  await swarm.proposer.propose([{ type: 'create', table: 'nodes', object }])
+  Object.assign(swarm, {
+    leaderId: () => undefined,
+    freshness: () => ({ isCurrent: false }),
+    reachability: (id: string) => (id.length === 1 ? 'unreachable' : 'reachable'),
+  })
+  const { out } = await runInProcess(['--host', `unix://${socketPath}`, 'status'], {})
+  t.regex(out, /: skein --host \S+ swarm init --force-new-cluster\n/)
+  t.regex(out, /run there: skein system df\n/)
 })

@@ -51,8 +51,9 @@ export const status: Command = {
     const exitCode = args.flag('check') && failsCheck(report) ? 1 : 0
     if (await printObject(context, args, report)) return exitCode
     const colourise = console.hasColours === true ? colouriseState : (text: string): string => text
-    const text = reportText(printableData(report), colourise)
-    console.write(withHostChoice(text, context.hostChoice), 'verbatim')
+    // A place that one part names says nothing about the commands in the others.
+    for (const part of reportParts(printableData(report), colourise))
+      console.write(withHostChoice(part, context.hostChoice), 'verbatim')
     return exitCode
   },
 }
@@ -76,7 +77,7 @@ export async function deriveReport(api: SwarmApi, nowMs: number): Promise<Status
   return reportFromObjects(info, { nodes, services, tasks }, nowMs)
 }
 
-function reportText(report: StatusReport, colourise: (text: string) => string): string {
+function reportParts(report: StatusReport, colourise: (text: string) => string): string[] {
   const summaryLines = (['Swarm', 'Leader', 'Nodes', 'Services'] as const)
     .filter((name) => report[name] !== '')
     .map((name) => `${`${name}:`.padEnd(10)}${colourise(report[name])}\n`)
@@ -87,7 +88,7 @@ function reportText(report: StatusReport, colourise: (text: string) => string): 
   const hiddenCount = report.Problems.length - problemLines.length
   const footer = hiddenCount > 0 ? `\nand ${hiddenCount} more: skein status --json\n` : ''
   const lists = [...siteLines(report, colourise), ...standbyLines(report)]
-  return [...summaryLines, ...lists, ...problemLines, footer].join('')
+  return [...summaryLines, ...lists, ...problemLines, footer]
 }
 
 /** Many offline sites leave at least half of the room to the other problems. */
