@@ -129,6 +129,7 @@ export class TakeoverRule {
   #isContesting = false
   #runsOwnBranch = false
   #isYielding = false
+  #plannedTurn: number | undefined
 
   constructor(pair: Pair, own: RuleMemory & { readonly nodeId: string }, nowMs: number) {
     this.#nodeId = own.nodeId
@@ -163,6 +164,11 @@ export class TakeoverRule {
 
   get isPrimary(): boolean {
     return primaryIn(this.#pair, this.#turn) === this.#nodeId
+  }
+
+  /** Whether the previous primary stopped on request, so that this node could start this turn. */
+  get isPlanned(): boolean {
+    return this.#plannedTurn === this.#turn
   }
 
   get isIsolated(): boolean {
@@ -331,10 +337,9 @@ export class TakeoverRule {
       isRequested || this.#isTrying || this.#isContesting || this.#runsAlone(situation, nowMs)
     if (!mayRun || activity !== 'running') return mayRun
     const isChosen = request?.acceptsStale === true
-    this.#ledger.onTakeover({
-      hasFinalCopy: data === 'unneeded' || this.#hasFinalCopy(request, nowMs),
-      isChosen,
-    })
+    const isGranted = this.#hasFinalCopy(request, nowMs)
+    this.#ledger.onTakeover({ hasFinalCopy: data === 'unneeded' || isGranted, isChosen })
+    if (isGranted) this.#plannedTurn = this.#turn + 1
     this.#learn(this.#turn + 1, nowMs)
     return true
   }

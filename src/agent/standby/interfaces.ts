@@ -38,6 +38,8 @@ export interface LocalPair {
   readonly isRoutine?: boolean
   /** Whether the silent partner's keeper confirms that it is running the task. */
   readonly isPartnerServing?: boolean
+  /** Whether this node became the primary in a planned takeover, since its daemon started. */
+  readonly isPlanned?: boolean
   /** Whether this node has just started, and has not heard its partner yet. */
   readonly isBooting?: boolean
   /** On a primary with data whose partner is lost: whether no client has used it since. */

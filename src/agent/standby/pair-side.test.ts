@@ -118,6 +118,22 @@ test("the leader's request starts the task only after the primary's final copy",
   t.is(standby.report.hasDeclined, undefined)
 })
 
+test('only a takeover that the primary has granted is planned', (t) => {
+  const waiting = waitingRunner()
+  const status = { ...waiting.status, state: 'running' } as const
+  const running = { ...waiting, status, gatePosition: 'passed', ranMs: () => undefined } as const
+  const { clock, standby } = requestedStandby()
+  const granted = standby.message.request
+  standby.rule.onMessage({ id: PAIR.id, turn: 0, activity: 'idle', granted }, clock.monotonicMs())
+  standby.update([running])
+  t.like(standby.state, { isPrimary: true, isPlanned: true })
+
+  const failover = setUp()
+  failover.hear(PAIR.delayMs)
+  failover.standby.update([running])
+  t.like(failover.standby.state, { isPrimary: true, isPlanned: false })
+})
+
 test("a standby declines the leader's request when its time is up, and does not retry", async (t) => {
   const { clock, standby, update } = requestedStandby()
   await clock.advance(RELIEF_TIMEOUT_MS)

@@ -301,6 +301,7 @@ export class PairSide {
     return {
       ...role,
       isBooting,
+      isPlanned: rule.isPlanned,
       keptVolume,
       pair,
       partnerNodeId,

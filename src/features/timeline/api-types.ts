@@ -61,6 +61,9 @@ export const ENTRY_KINDS = [
 
 export type EntryKind = (typeof ENTRY_KINDS)[number]
 
+/** Part of the message of a problem that ended without a recovery, because of a removal. */
+export const NO_LONGER_APPLIES = 'no longer applies'
+
 export interface TimelineJson {
   /** Oldest first. */
   readonly Entries: readonly TimelineEntryJson[]

@@ -88,15 +88,16 @@ function takeoverLoop({ member: { store }, agent, journal }: MemberSources): Loo
   let standingBy = new Set<string>()
   const pass = (): void => {
     const pairs = controls.pairs()
-    for (const { pair, isPrimary, partnerNodeId } of pairs) {
+    for (const { pair, isPrimary, partnerNodeId, isPlanned = false } of pairs) {
       if (!isPrimary || !standingBy.has(pair.id)) continue
       const partner = store.get('nodes', partnerNodeId)?.description.hostname ?? partnerNodeId
+      const how = isPlanned ? ', as planned' : ''
       journal.record({
         kind: 'standby-takeover',
-        severity: 'warning',
+        severity: isPlanned ? 'info' : 'warning',
         subjectId: pair.serviceId,
         subject: store.get('services', pair.serviceId)?.spec.Name ?? pair.serviceId,
-        message: `the standby of replica ${pair.slot} took over from ${partner}`,
+        message: `the standby of replica ${pair.slot} took over from ${partner}${how}`,
       })
     }
     standingBy = new Set(pairs.filter(({ isPrimary }) => !isPrimary).map(({ pair }) => pair.id))

@@ -4,6 +4,7 @@ import { identifierFrom } from '../../base/identifiers.ts'
 import { siteOf } from '../../store/specs/node-labels.ts'
 import { STACK_LABEL } from '../../store/specs/spec.ts'
 import type { Change, StoreView } from '../../store/view.ts'
+import { NO_LONGER_APPLIES } from './api-types.ts'
 import type { Journal } from './journal.ts'
 
 type Log = Pick<Journal, 'record' | 'openProblems'>
@@ -38,7 +39,7 @@ export function recordRemoval(journal: Log, store: StoreView, change: Change): v
 function closeProblems(journal: Log, removedId: string, noun: string): void {
   for (const { problem, subjectId, subject, isShared } of journal.openProblems()) {
     if (subjectId !== removedId) continue
-    const message = `${problem} no longer applies, because ${noun} was removed`
+    const message = `${problem} ${NO_LONGER_APPLIES}, because ${noun} was removed`
     const entry = { problem, subjectId, subject, isShared, message }
     journal.record({ kind: 'problem-ended', severity: 'info', ...entry })
   }

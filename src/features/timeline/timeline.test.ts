@@ -514,7 +514,7 @@ test('the problems of a removed node, and then of its site, do not end as if it 
 })
 
 test('on a terminal, nothing is too wide or lost, and failovers and power cuts are marked', (t) => {
-  const row = { Time: '2026-03-01 02:14:09', Node: 'n2', Problem: '', Subject: 'db' }
+  const row = { Time: '2026-03-01 02:14:09', Node: 'n2', Problem: '', Subject: 'db', Severity: '' }
   const rows = [
     { ...row, Kind: 'standby-takeover', Message: 'the standby of replica 1 took over from n1' },
     { ...row, Kind: 'service-created', Subject: 'Q'.repeat(63), Message: `a ${'Z'.repeat(99)}` },
@@ -534,6 +534,8 @@ test('on a terminal, nothing is too wide or lost, and failovers and power cuts a
     t.false(text.includes('\u001B'))
   }
   t.true(terminalText(rows, { columns: 80, hasColours: true }).includes('\u001B[31m!! '))
+  const planned = { ...row, Kind: 'standby-takeover', Severity: 'info', Message: 'planned' }
+  t.is(terminalText([planned], { columns: 80 }), '2026-03-01\n   02:14:09  db  on n2: planned\n')
 })
 
 test("a deployment appears once, and a worker cannot replace or end a manager's entry", (t) => {

@@ -5,7 +5,7 @@ import type { Console } from '../../../cli/parser/command.ts'
 import { wrapText } from '../../../cli/parser/help.ts'
 
 export type EntryRow = Readonly<
-  Record<'Time' | 'Node' | 'Kind' | 'Problem' | 'Subject' | 'Message', string>
+  Record<'Time' | 'Node' | 'Kind' | 'Severity' | 'Problem' | 'Subject' | 'Message', string>
 >
 
 /** These entries also have a mark in the margin, so that they stand out without colour. */
@@ -44,11 +44,12 @@ export function terminalText(
 }
 
 function entryLines(
-  { Time, Node, Kind, Problem, Subject, Message }: EntryRow,
+  { Time, Node, Kind, Severity, Problem, Subject, Message }: EntryRow,
   subjectWidth: number,
   { columns, hasColours }: Pick<Console, 'columns' | 'hasColours'>,
 ): string[] {
-  const headline = HEADLINES.get(Kind)
+  // A planned takeover is not a failover.
+  const headline = Severity === 'info' ? undefined : HEADLINES.get(Kind)
   const place = LOCAL_KINDS.has(Problem || Kind) ? `on ${Node}: ` : ''
   const text = (headline === undefined ? '' : headline + (place ? ' ' : ': ')) + place + Message
   const margin = `${headline === undefined ? '  ' : '!!'} ${(Time.split(' ')[1] ?? '').padEnd(9)} `

@@ -24,7 +24,8 @@ export function recentFailovers(
   swarm: SwarmState,
   entries: readonly TimelineEntryJson[],
 ): Activity[] {
-  const recorded = entries.map(({ ID, Time, LastAt, SubjectID, Subject, Message }): Activity => ({
+  const unplanned = entries.filter(({ Severity }) => Severity !== 'info')
+  const recorded = unplanned.map(({ ID, Time, LastAt, SubjectID, Subject, Message }): Activity => ({
     key: ID,
     time: LastAt ?? Time,
     tone: 'warning',

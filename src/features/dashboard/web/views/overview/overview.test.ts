@@ -8,6 +8,7 @@ import { agoText } from '../../time-text.ts'
 import { stacksOf } from '../stacks/stacks.ts'
 import { recentActivity } from './activity.ts'
 import { boardColumns } from './board-model.ts'
+import type { TimelineEntryJson } from '../../../../timeline/api-types.ts'
 import { failoverSigns, recentFailovers } from './failovers.ts'
 import { healthSentence } from './health-sentence.ts'
 
@@ -241,7 +242,8 @@ test('only a replica that was lost with its node counts as a failover', (t) => {
       task('update', { Slot: 2, CreatedAt: at(5) }),
     ],
   })
-  const texts = recentFailovers(swarm, []).map(({ subject, text }) => subject + text)
+  const planned = { Kind: 'standby-takeover', Severity: 'info' } as TimelineEntryJson
+  const texts = recentFailovers(swarm, [planned]).map(({ subject, text }) => subject + text)
   t.deepEqual(texts, ['node n2 was lost, so web.1 moved to n1'])
   t.is(failoverSigns(swarm), '')
 })

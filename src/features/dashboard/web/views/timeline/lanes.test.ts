@@ -2,7 +2,7 @@ import test from 'ava'
 import type { Problem } from '../../../../../api/problems/problem.ts'
 import type { TimelineEntryJson } from '../../../../timeline/api-types.ts'
 import { criticalFirst } from '../../swarm/states.ts'
-import { lanesOf, ticksOf } from './lanes.ts'
+import { lanesOf, ticksOf, toneOf } from './lanes.ts'
 
 /** A second is one percent of this period. */
 const PERIOD = { fromMs: 100_000, toMs: 200_000 }
@@ -46,4 +46,10 @@ test('critical problems come first, and the others keep their order', (t) => {
     criticalFirst(kinds.map((kind) => problem(kind))).map(({ Kind }) => Kind),
     ['crash-loop', 'no-leader', 'clock-skew', 'disk-nearly-full', 'task-problem'],
   )
+})
+
+test('the end of a problem is good news only if its subject has recovered', (t) => {
+  const Message = 'node-down no longer applies, because the node was removed'
+  t.is(toneOf(entry('1', 'problem-ended', 10, { Message })), 'idle')
+  t.is(toneOf(entry('2', 'problem-ended', 10)), 'good')
 })

@@ -1,7 +1,7 @@
 /** Arranges the timeline for drawing: a lane for each subject, with problems as spans. */
 import type { Problem } from '../../../../../api/problems/problem.ts'
 import { byName } from '../../../../../base/wording.ts'
-import type { TimelineEntryJson } from '../../../../timeline/api-types.ts'
+import { NO_LONGER_APPLIES, type TimelineEntryJson } from '../../../../timeline/api-types.ts'
 import { problemHeadline } from '../../swarm/problem-text.ts'
 import { needsAttention, problemTone, type Tone } from '../../swarm/states.ts'
 import type { TimeSpan } from '../../charts/usage-series.ts'
@@ -33,8 +33,9 @@ const TONES = { info: 'busy', warning: 'warning', critical: 'bad' } as const
 /** Critical marks come last, so that they are drawn on top. */
 const TONE_ORDER: readonly Tone[] = ['busy', 'warning', 'bad']
 
-export function toneOf({ Kind, Severity }: TimelineEntryJson): Tone {
-  return Kind === 'problem-ended' ? 'good' : TONES[Severity]
+export function toneOf({ Kind, Severity, Message }: TimelineEntryJson): Tone {
+  if (Kind !== 'problem-ended') return TONES[Severity]
+  return Message.includes(NO_LONGER_APPLIES) ? 'idle' : 'good'
 }
 
 export function positionOf(timeMs: number, { fromMs, toMs }: TimeSpan): number {
