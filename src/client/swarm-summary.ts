@@ -3,7 +3,7 @@ import type { Problem } from '../api/problems/problem.ts'
 
 export interface StackSummary {
   readonly Name: string
-  /** `bundle 12` for a stack that came in a bundle, and otherwise the tags of its images. */
+  /** `bundle 12` for a stack that came in a bundle, and otherwise a summary of its images. */
   readonly Version: string
   readonly Images: readonly string[]
 }

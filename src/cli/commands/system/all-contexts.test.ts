@@ -92,3 +92,21 @@ test("a stack's version is that of its bundle, or else its images' tags", async 
   await fixture.swarm.proposer.propose([{ type: 'create', table: 'bundles', object }])
   t.regex((await skein('status --all-contexts')).out, / shop \(bundle 12\), tools \(1\)/)
 })
+
+test('images with different tags are named, or counted with a checksum', async (t) => {
+  const { skein, add, summaries, fixture, socket } = await setUp(t)
+  await add('site', socket)
+  const versionAfter = async (line: string, image: string): Promise<string> => {
+    fixture.images.add(image)
+    await skein(`-c site service ${line.replace('IMAGE', image)}`)
+    const site = (await summaries()).find(({ Context }) => Context === 'site')
+    return site?.Stacks?.[0]?.Version ?? ''
+  }
+  const create = (name: string) =>
+    `create -d --name ${name} --label com.docker.stack.namespace=shop IMAGE`
+  t.is(await versionAfter(create('web'), 'web:1'), '1')
+  t.is(await versionAfter(create('db'), 'acme/db:17'), 'db:17, web:1')
+  const many = await versionAfter(create('cache'), 'cache:7')
+  t.regex(many, /^3 images, [\da-f]{6}$/)
+  t.not(await versionAfter('update -d --image IMAGE web', 'web:2'), many)
+})

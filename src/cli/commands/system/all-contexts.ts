@@ -1,4 +1,5 @@
 /** `skein status --all-contexts`. The dashboard's list of swarms shows the same summaries. */
+import { hash } from 'node:crypto'
 import { isOutage } from '../../../api/problems/severity.ts'
 import type { Problem } from '../../../api/problems/problem.ts'
 import type { NodeJson } from '../../../api/nodes/node-json.ts'
@@ -143,13 +144,20 @@ async function stacksOf(client: ApiClient, signal: AbortSignal): Promise<StackSu
   return distinct([...stacks.keys()]).map((Name) => {
     const specs = (stacks.get(Name) ?? []).map(({ Spec }) => Spec.TaskTemplate.ContainerSpec)
     const Images = distinct(specs.map((spec) => spec.Image.replace(/@.*/, '')))
-    const tags = Images.map((image) => /:([^/]{1,20})[^/]*$/.exec(image)?.[1] ?? 'latest')
     const bundle = bundles?.find((applied) => applied.Name === Name)
     const Version = bundle
       ? `bundle ${bundle.Version}${bundle.Incomplete === true ? ', incomplete' : ''}`
-      : [...new Set(tags)].join(', ')
+      : imagesVersion(Images)
     return { Name, Version, Images }
   })
+}
+
+/** Many images do not fit in a line, but their checksum still shows which swarms differ. */
+function imagesVersion(images: readonly string[]): string {
+  const tags = distinct(images.map((image) => /:([^/]{1,20})[^/]*$/.exec(image)?.[1] ?? 'latest'))
+  if (tags.length === 1) return tags.join('')
+  if (images.length <= 2) return images.map((image) => image.replace(/.*\//, '')).join(', ')
+  return `${images.length} images, ${hash('sha256', images.join()).slice(0, 6)}`
 }
 
 function distinct(texts: readonly string[]): string[] {
