@@ -3,6 +3,7 @@ import test, { type ExecutionContext } from 'ava'
 import { send } from '../../../api/testing/client.ts'
 import { defined } from '../../../base/assert.ts'
 import { versionOfSpec } from '../../../store/specs/spec-version.ts'
+import { taskDraft } from '../../../store/testing/fixtures.ts'
 import { manager, skein } from '../../testing/skein.ts'
 
 async function start(t: ExecutionContext, workers = ['b', 'c']) {
@@ -85,4 +86,17 @@ test('without a leader, a node that cannot be reached is shown as unknown', asyn
   const { out, err } = await run('node ls --format {{.Status}}')
   t.is(out, 'Ready\n'.repeat(3))
   t.regex(err, /may be out of date.*cannot reach node-c/)
+})
+
+test("a task's removed node is marked as such, but scripts still get its ID", async (t) => {
+  const { run, swarm } = await start(t)
+  await run('service create --detach --name web --replicas 0 web:1')
+  const serviceId = defined(swarm.store.list('services')[0]).id
+  const ended = { desiredState: 'shutdown', serviceId, slot: 1, nodeId: 'id-b' } as const
+  const object = { ...taskDraft('t'.repeat(25)), ...ended }
+  await swarm.proposer.propose([{ type: 'create', table: 'tasks', object }])
+  t.regex((await run('service ps web')).out, / node-b /)
+  await run('node rm --force node-b')
+  t.regex((await run('service ps web')).out, / \(removed\) /)
+  t.is((await run('service ps web --format {{.Node}}')).out, 'id-b\n')
 })

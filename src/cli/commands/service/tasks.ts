@@ -130,8 +130,11 @@ export async function printTasks(
     .toSorted((a, b) => byName(a.names.task, b.names.task) || currentFirst(a.task, b.task))
   const noTrunc = args.flag('no-trunc') || (args.flag('quiet') && fullIds)
   const isIndented = !args.flag('quiet') && isTable(args)
+  const marksRemoved = !noTrunc && !args.flag('no-resolve') && args.text('format') === undefined
+  const isRemoved = ({ NodeID }: TaskJson): boolean =>
+    marksRemoved && Boolean(NodeID) && !nodes.some(({ ID }) => ID === NodeID)
   const rows = namedTasks.map(({ task, names }, index) =>
-    taskRow(task, names, {
+    taskRow(task, isRemoved(task) ? { ...names, node: '(removed)' } : names, {
       isHistory: namedTasks[index - 1]?.names.task === names.task && isIndented,
       noTrunc,
       // Scripts use `--format`, and may expect nothing but the state and its age.
