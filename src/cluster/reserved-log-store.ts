@@ -14,7 +14,7 @@ import { join } from 'node:path'
 import { asStorageError, isDiskFullError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { lendBallast } from '../host/ballast.ts'
-import { isDiskFull } from '../host/disk-space.ts'
+import { FREE_BYTES_MIN, freeBytes, isDiskFull } from '../host/disk-space.ts'
 import { preallocate } from '../host/files/preallocate.ts'
 import { LevelLogStore, type AppendBatch, type LogContents } from '../raft/index.ts'
 
@@ -119,10 +119,10 @@ export class ReservedLogStore extends LevelLogStore {
       if (current.sizeBytes - current.usedBytes >= RESERVED_BYTES + CHECK_BYTES) return
       const sizeBytes = current.usedBytes + RESERVED_BYTES + 2 * CHECK_BYTES
       await using file = await open(path, 'r+')
-      // A nearly full disk may still have space for the reserve itself.
-      if (await preallocate(file, sizeBytes + aheadBytes))
-        current.sizeBytes = sizeBytes + aheadBytes
-      else if (await preallocate(file, sizeBytes)) current.sizeBytes = sizeBytes
+      // An attempt that fails takes all the free space for a moment, so other writes fail with it.
+      const hasRoom = aheadBytes > 0 && (await freeBytes(directory)) > FREE_BYTES_MIN
+      const wantedBytes = sizeBytes + (hasRoom ? aheadBytes : 0)
+      if (await preallocate(file, wantedBytes)) current.sizeBytes = wantedBytes
     } catch (error) {
       this.#options.log.warn({ err: error }, 'cannot reserve space for the raft log')
     }
