@@ -36,7 +36,12 @@ const INTENDED: Readonly<Record<string, readonly IntendedDifference[]>> = {
       guide: 'An invalid request body gets a sentence instead of the validator',
     },
   ],
-  '0.4.0': [],
+  '0.4.0': [
+    {
+      difference: /^outside a swarm: .*\.Problems\[0\]\.Advice: /,
+      guide: 'Many `Advice` texts have changed',
+    },
+  ],
 }
 
 function readRecording(release: string): string {

@@ -245,7 +245,8 @@ test('a result that could not be stored at first does not change', async (t) => 
   t.deepEqual(states(), ['succeeded', 'failed'])
 })
 
-test('a job that runs on does not lock its stack beyond the timeout', async (t) => {
+// The app must start within the timeout, which the other tests could prevent by running alongside.
+test.serial('a job that runs on does not lock its stack beyond the timeout', async (t) => {
   const { deploy, waitFor, states } = await setUp(t)
   const project = (image: string) => ({
     services: {
