@@ -1,4 +1,4 @@
-/** `skein debug` beside a task on a worker. */
+/** `skein debug` next to a task on a worker. */
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import {
@@ -12,7 +12,7 @@ import { IMAGE } from '../harness/swarm.ts'
 
 const test = testRequiring('root', 'mounts', 'namespaces', 'nftables', 'busybox')
 
-test('debug runs a shell beside a task without one, on another node', async (t) => {
+test('debug runs a shell next to a task without one, on another node', async (t) => {
   using hosts = new TestHosts('skdb', '172.31.161', 2)
   await using swarm = await HostSwarm.formed(hosts, 2, { managers: 1 })
   const [manager, worker] = [swarm.node(0), swarm.node(1)]

@@ -128,7 +128,7 @@ test('debug joins unusual tasks, and obeys the policy', async (t) => {
   t.notRegex(await cli('debug remapped cat /proc/self/uid_map'), /^0 +0 /)
   t.regex(await cli('debug host ip address'), new RegExp(`inet ${hosts.addresses[0]}/`))
   await until(
-    'a shell beside a task that is starting',
+    'a shell next to a task that is starting',
     async () => (await skein(node, 'debug', 'unready', 'true')).code === 0,
   )
   using client = new DebugClient(node, ['pids', 'sh', '-c', 'echo ready; sleep 999'])

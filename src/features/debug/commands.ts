@@ -3,7 +3,7 @@ import type { CliFeature } from '../../cli/feature.ts'
 export const debug: CliFeature = {
   commands: {
     debug: {
-      short: 'Open a shell beside a task, even if its image has none',
+      short: 'Open a shell next to a task, even if its image has none',
       load: async () => (await import('./cli/debug.ts')).debug,
     },
   },

@@ -1,4 +1,4 @@
-/** Runs a shell beside a task. See docs/internals/features/debug.md. */
+/** Runs a shell next to a task. See docs/internals/features/debug.md. */
 import { addAuditOutbox } from '../../daemon/audit-outbox.ts'
 import type { Feature } from '../../daemon/feature.ts'
 import type { DebugComponents } from './routes.ts'

@@ -1,4 +1,4 @@
-/** `skein debug` runs a shell or a command in a container beside a task. */
+/** `skein debug` runs a shell or a command in a container next to a task. */
 import { Duplex } from 'node:stream'
 import { ignoreErrno } from '../../../base/errors.ts'
 import { attachSession } from '../../../cli/client/terminal-session.ts'
@@ -13,7 +13,7 @@ export const debug: Command = {
     "Open a shell that shares a task's network and processes, on any node. " +
     "The task's files are in /proc/1/root.",
   examples: [
-    { help: 'Open a shell beside a task of a service', line: 'skein debug web' },
+    { help: 'Open a shell next to a task of a service', line: 'skein debug web' },
     { help: 'Look up a name as the second replica does', line: 'skein debug web.2 nslookup db' },
     { help: 'Use your own tools', line: 'skein debug --image tools:1 web tcpdump -n port 5432' },
   ],
