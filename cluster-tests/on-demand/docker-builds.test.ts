@@ -346,6 +346,24 @@ dockerTest(
   },
 )
 
+dockerTest('a deploy key builds with Docker, but only under the names of its stack', async (t) => {
+  const { env } = await dockerWith('classic')
+  const grants = ['--stack', 'keyed', '--allow', 'image=hello']
+  const SKEIN_KEY = await skeinOk(node, 'key', 'create', 'ci', ...grants)
+  t.teardown(() => skeinOk(node, 'stack', 'rm', 'keyed'))
+  const deploy = (settings: string): Promise<CommandResult> => {
+    const compose = `services: {web: {build: ., stop_grace_period: 1s, ${settings}}}`
+    const files = { 'compose.yaml': compose, Dockerfile: 'FROM hello:1\nRUN echo built >/file' }
+    const file = join(sourceFolder(node, files), 'compose.yaml')
+    return run(SKEIN, ['deploy', '-f', file, 'keyed'], { env: { ...env, SKEIN_KEY } })
+  }
+  const { code, stderr } = await deploy('deploy: {update_config: {monitor: 1ms}}')
+  t.is(code, 0, stderr)
+  t.is(await runIn(node, 'keyed-web', 'cat /file'), 'built\n')
+  const taken = await deploy('image: "hello:2"')
+  t.regex(taken.stdout + taken.stderr, /may not store images as hello/)
+})
+
 dockerTest(
   "a policy that requires signatures admits Docker's image only with --sign",
   async (t) => {
@@ -364,19 +382,3 @@ dockerTest(
     t.regex(await ok({ env }, ...deploy, '--sign'), /^Creating service shop_web/m)
   },
 )
-
-dockerTest('a deploy key builds with Docker, but only under the names of its stack', async (t) => {
-  const { env } = await dockerWith('classic')
-  const grants = ['--stack', 'keyed', '--allow', 'image=hello']
-  const SKEIN_KEY = await skeinOk(node, 'key', 'create', 'ci', ...grants)
-  t.teardown(() => skeinOk(node, 'stack', 'rm', 'keyed'))
-  const deploy = (settings: string): Promise<CommandResult> => {
-    const compose = `services: {web: {build: ., stop_grace_period: 1s, ${settings}}}`
-    const files = { 'compose.yaml': compose, Dockerfile: 'FROM hello:1\nRUN echo built >/file' }
-    const file = join(sourceFolder(node, files), 'compose.yaml')
-    return run(SKEIN, ['deploy', '-f', file, 'keyed'], { env: { ...env, SKEIN_KEY } })
-  }
-  t.like(await deploy('deploy: {update_config: {monitor: 1ms}}'), { code: 0 })
-  t.is(await runIn(node, 'keyed-web', 'cat /file'), 'built')
-  t.regex((await deploy('image: "hello:1"')).stderr, /may not store images as hello/)
-})
