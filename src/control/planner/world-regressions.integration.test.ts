@@ -1083,6 +1083,17 @@ const REGRESSIONS: Readonly<Record<string, Scenario>> = {
       ['update', 'web'],
     ],
   },
+  'a job shares its volume with a task whose update to another volume is stuck': {
+    sites: 'aa',
+    events: [
+      ['pause', 'n0'],
+      ['deploy', { name: 'db', labels: ['skein.volumes=move'], volume: 'd' }],
+      ['deploy', { name: 'dump', labels: ['skein.volumes=move'], volume: 'd', mode: 'job' }],
+      ['deploy', { name: 'db', onFailure: 'continue', avoids: 'n2', volume: 'a' }],
+      ['drain', 'n1'],
+      wait(90_000),
+    ],
+  },
 }
 
 for (const [title, scenario] of Object.entries(REGRESSIONS)) {

@@ -1,4 +1,5 @@
 /** Finds the slots that are not running although they could. Every excuse is listed here. */
+import { usersOf } from '../../model/shared-volumes.ts'
 import { siteOf } from '../../../store/specs/node-labels.ts'
 import { isPinned } from '../../../store/specs/service-labels.ts'
 import { replicasPerSite } from '../../../store/specs/site-replicas.ts'
@@ -213,6 +214,9 @@ function mayTakeData(
   const hasCopy = record?.copies?.some((c) => c.nodeId === node.id && !c.isLeftover) === true
   // Other data under that name may belong to another replica or site.
   if (disks.volumes.has(`${node.id}/${name}`) && !hasCopy) return false
+  // A service whose update to another volume is stuck still uses this one, and keeps it in place.
+  const users = record ? usersOf(store, record.current.nodeId, [name]).filter(shouldRun) : []
+  if (users.some(({ serviceId }) => !group.some(({ id }) => id === serviceId))) return false
   if (!canLeave(slot, group, node)) return false
   if (!group.some(waitsForData)) return true
   if (group.some(({ spec }) => isPinned(spec.Labels) || spec.Labels?.[COPY_AGE_LABEL])) return false
