@@ -116,6 +116,11 @@ export class GuideCluster extends TestSwarm {
     }
   }
 
+  /** Forms the swarm of three managers that the other guides start from. */
+  async formSwarm(): Promise<void> {
+    await this.follow('first-swarm.md')
+  }
+
   /** Installs Skein on all nodes, creates a swarm on the first, and connects the laptop to it. */
   async initByHand(): Promise<void> {
     for (const heading of ['1.', '2.']) await this.follow(BY_HAND, heading)

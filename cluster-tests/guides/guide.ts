@@ -1,4 +1,4 @@
-/** Extracts the commands and files from a guide in `docs/guides/`. */
+/** Extracts the commands and files from a guide, or from another page with steps. */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { ROOT } from '../../scripts/daemon-process.ts'
@@ -29,13 +29,19 @@ export function saveFile(folder: string, { name, content }: GuideFile): void {
   writeFileSync(path, content)
 }
 
+/** A bare file name is in `docs/guides/`, and a name with a folder is relative to `docs/`. */
+function pagePath(name: string): string {
+  if (name === README) return join(ROOT, name)
+  return join(ROOT, name.includes('/') ? 'docs' : 'docs/guides', name)
+}
+
 /**
  * Returns the steps of a guide, or of one of its sections, in order. A code block is a file
  * (`title="NAME"`), sample output (`text`), or commands (`sh`), one per line, below a comment that
  * names the machines. Any other block is an error, so that no command goes untested.
  */
 export function readGuide(name: string, heading?: string): Step[] {
-  const guide = readFileSync(join(ROOT, name === README ? '' : 'docs/guides', name), 'utf8')
+  const guide = readFileSync(pagePath(name), 'utf8')
   const sections = guide.split(/^## /m)
   const markdown = heading === undefined ? guide : sections.find((text) => text.startsWith(heading))
   if (markdown === undefined) throw new Error(`${name}: no section "${heading}"`)

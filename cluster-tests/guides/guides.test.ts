@@ -12,7 +12,7 @@ guideTest('the commands of the first two guides work as typed', async (t) => {
   using hosts = new TestHosts('guide', '198.51.100', MACHINES.length)
   await using cluster = await GuideCluster.create(hosts)
 
-  await cluster.follow('first-swarm.md')
+  await cluster.formSwarm()
   t.is(
     cluster
       .outputs('skein node ls')
@@ -39,7 +39,7 @@ buildGuideTest('the commands of the build guide work as typed (long)', async (t)
   using hosts = new TestHosts('guide', '198.51.100', MACHINES.length)
   await using cluster = await GuideCluster.create(hosts)
 
-  await cluster.follow('first-swarm.md')
+  await cluster.formSwarm()
   await cluster.follow('build-and-deploy.md')
   t.deepEqual(
     cluster.outputs(':8000/').map((answer) => answer.trim()),

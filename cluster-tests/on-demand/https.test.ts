@@ -69,7 +69,7 @@ testUnless(missing)('the HTTPS guide works with certificates from secrets and AC
   using hosts = new TestHosts('https', '198.51.100', MACHINES.length)
   await using cluster = await GuideCluster.create(hosts)
   const folder = cluster.home(LAPTOP)
-  await cluster.follow('first-swarm.md')
+  await cluster.formSwarm()
   cluster.hub.publishLayer('traefik:v3.7', traefikImage())
   await cluster.follow(GUIDE, 'Before you begin')
 

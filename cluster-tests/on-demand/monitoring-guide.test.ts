@@ -54,7 +54,7 @@ testRequiring(...PREREQUISITES, 'openssl', 'prometheus').serial(
   async (t) => {
     using hosts = new TestHosts('guide', '198.51.100', MACHINES.length)
     await using cluster = await GuideCluster.create(hosts)
-    await cluster.follow('first-swarm.md')
+    await cluster.formSwarm()
     await provideImages(cluster)
     const laptop = MACHINES.indexOf(LAPTOP)
     using _receiver = await startReceiver(at(hosts.names, laptop))

@@ -14,7 +14,7 @@ const guideTest = testRequiring('root', 'namespaces', 'nftables', 'overlays', 'b
 guideTest('the mutual TLS guide works as typed', async (t) => {
   using hosts = new TestHosts('mtls', '198.51.100', MACHINES.length)
   await using cluster = await GuideCluster.create(hosts)
-  await cluster.follow('first-swarm.md')
+  await cluster.formSwarm()
   await cluster.follow(GUIDE, 'Before you begin')
   copyFileSync(join(ROOT, 'examples/mutual-tls/api.mjs'), join(cluster.home(LAPTOP), 'api.mjs'))
   cluster.hub.publishLayer('traefik:v3.7', traefikImage())

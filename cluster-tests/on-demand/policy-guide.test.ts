@@ -8,7 +8,7 @@ const test = testRequiring('root', 'namespaces', 'nftables', 'overlays', 'busybo
 test('the commands of the policy guide work as typed', async (t) => {
   using hosts = new TestHosts('policy', '198.51.100', MACHINES.length)
   await using cluster = await GuideCluster.create(hosts)
-  await cluster.follow('first-swarm.md')
+  await cluster.formSwarm()
   await cluster.follow('enforce-a-policy.md')
 
   const [trial = '', final] = cluster.outputs('policy check')

@@ -9,7 +9,7 @@ const guideTest = testRequiring('root', 'namespaces', 'nftables', 'overlays', 'b
 guideTest('the commands of the volume guide work as typed', async (t) => {
   using hosts = new TestHosts('volumes', '198.51.100', MACHINES.length)
   await using cluster = await GuideCluster.create(hosts)
-  await cluster.follow('first-swarm.md')
+  await cluster.formSwarm()
 
   await cluster.follow(GUIDE, 'Never start empty')
   await cluster.follow(GUIDE, 'Keep a copy')

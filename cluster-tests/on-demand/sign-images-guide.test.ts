@@ -18,7 +18,7 @@ test('the commands of the signing guide work as typed', async (t) => {
     TUF_ROOT: home,
   })
 
-  await cluster.follow('first-swarm.md')
+  await cluster.formSwarm()
   await cluster.follow('sign-images.md')
   const output = (command: string): string => cluster.outputs(command).join('')
   t.regex(output('trust verify'), /^nginx:alpine@sha256:\w+ is signed by the trust repository$/m)
