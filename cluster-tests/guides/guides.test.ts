@@ -24,7 +24,7 @@ guideTest('the commands of the first two guides work as typed', async (t) => {
   for (const node of NODES) t.regex(replicas, new RegExp(`hello\\.\\d +busybox:1.37 +${node} +Up`))
   t.regex(cluster.outputs('curl')[0] ?? '', /^replica \w+ on node\d$/m)
 
-  await cluster.follow('deploy-a-stack.md')
+  await cluster.follow('deploy.md')
   const images = cluster
     .outputs('skein stack services')
     .map((table) => /demo_web .* 2\/2 +(\S+)/.exec(table)?.[1])
@@ -40,7 +40,7 @@ buildGuideTest('the commands of the build guide work as typed (long)', async (t)
   await using cluster = await GuideCluster.create(hosts)
 
   await cluster.formSwarm()
-  await cluster.follow('build-and-deploy.md')
+  await cluster.follow('build.md')
   t.deepEqual(
     cluster.outputs(':8000/').map((answer) => answer.trim()),
     ['Hello from version 1', 'Ahoy from version 1', 'Hello from version 1', 'Ahoy from version 2'],
