@@ -7,7 +7,7 @@ cd "$(dirname "$0")/.."
 if [ "$(uname -s)" != Linux ]; then
   echo "skein: the quickstart requires Linux. To run it in Docker, run this in the repository:" >&2
   echo '  docker run -it -v "$PWD":/skein -w /skein node:26 npm run quickstart' >&2
-  echo 'To manage Linux machines from here, see docs/guides/install-cli.md.' >&2
+  echo 'To manage Linux machines from here, see docs/start/install.md.' >&2
   exit 1
 fi
 

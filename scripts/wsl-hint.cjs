@@ -3,7 +3,7 @@
 if (process.platform === 'win32') {
   process.stderr.write(
     'skein: on Windows, Skein runs only in WSL. Run "wsl --install", and build Skein there; ' +
-      'see docs/guides/install-cli.md\n',
+      'see docs/start/install.md\n',
   )
 }
 process.exitCode = 1

@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path'
 import { makeDebianPackage } from '../../scripts/debian.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { until } from '../../src/base/testing/until.ts'
-import { readGuide } from '../guides/guide.ts'
+import { INSTALL, readGuide } from '../guides/guide.ts'
 import { earlierRelease } from '../harness/releases.ts'
 import { demoImage } from '../harness/swarm.ts'
 import { testBuild } from '../harness/test-builds.ts'
@@ -12,16 +12,14 @@ import { containerPids, startFleet, uploadNpmPackage } from './operator.ts'
 
 const test = testRequiring('root', 'mounts', 'namespaces', 'busybox').serial
 
-test('the first guide works as typed, and the machines can be removed again', async (t) => {
+test('the install guide works as typed, and the machines can be removed again', async (t) => {
   await using fleet = await startFleet(3)
   const { laptop, skein, errorOf } = fleet
   for (const [index, machine] of fleet.machines.entries())
     await machine.run(`hostname node${index + 1}`)
   const network = fleet.machine(0).address.replace(/\d+$/, '')
   let transcript = ''
-  for (const step of ['3.', '4.', '5.', '6.'].flatMap((number) =>
-    readGuide('first-swarm.md', number),
-  )) {
+  for (const step of ['3.', '4.', '5.', '6.'].flatMap((number) => readGuide(INSTALL, number))) {
     if (step.type !== 'command') throw new Error('the guide has a file')
     // The machines cannot reach Docker Hub, so the demo image takes the place of BusyBox's.
     if (step.line.includes('busybox:1.37')) {

@@ -4,25 +4,23 @@
  * runs there in a shell. The only edit is the join token, which the reader pastes in place of TOKEN.
  *
  * The commands in `SUBSTITUTES` would change the test machine, or need systemd or sshd, so they are
- * replaced. `cluster-tests/install/` builds the real package, installs it and boots it with systemd,
- * and `cluster-tests/fleet/` runs the commands of `skein machine`.
+ * replaced. `cluster-tests/platforms/on-demand/offline.test.ts` installs real machines by hand, and
+ * `cluster-tests/fleet/` runs the commands of `skein machine`.
  *
  * The nodes pull public images from a stand-in for Docker Hub, which they use as a mirror. `busybox`
  * has this machine's BusyBox under each tag, and `nginx:alpine` is BusyBox's web server.
  */
 import { copyFileSync, globSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { Daemon, SKEIN, api, run } from '../../scripts/daemon-process.ts'
+import { Daemon, SKEIN, run } from '../../scripts/daemon-process.ts'
 import { at } from '../../src/base/assert.ts'
 import { TestHosts } from '../harness/hosts.ts'
 import { busyboxImage, webServerImage } from '../harness/program-images.ts'
 import { StandInHub } from '../harness/stand-in-hub.ts'
 import { TestSwarm } from '../harness/swarm.ts'
-import { LAPTOP, NODES, readGuide, saveFile } from './guide.ts'
+import { INSTALL, LAPTOP, NODES, readGuide, saveFile } from './guide.ts'
 
 export const MACHINES = [...NODES, LAPTOP]
-
-const BY_HAND = 'install-by-hand.md'
 
 type Substitute = (cluster: GuideCluster, machine: string, match: RegExpExecArray) => unknown
 
@@ -30,7 +28,6 @@ type Substitute = (cluster: GuideCluster, machine: string, match: RegExpExecArra
 const SUBSTITUTES: readonly (readonly [RegExp, Substitute | 'skip'])[] = [
   // The test machine already has these packages.
   [/^apt install [a-z0-9 -]+$/, 'skip'],
-  [/^apt update$/, 'skip'],
   // The stand-in's images have only this machine's platform.
   [/^skein build .* --platform /, 'skip'],
   // The namespaces cannot reach Let's Encrypt.
@@ -45,11 +42,9 @@ const SUBSTITUTES: readonly (readonly [RegExp, Substitute | 'skip'])[] = [
   ],
   // Instead of scp, copy the file between the machines' working directories.
   [/^scp (\S+) (\S+)$/, (cluster, _machine, [, from = '', to = '']) => cluster.copy(from, to)],
-  // The harness starts the daemon in place of systemd, provided that the package was copied.
-  [
-    /^apt install (\.\/\S+\.deb)$/,
-    (cluster, machine, [, file = '']) => cluster.install(machine, file),
-  ],
+  // Every machine runs this checkout, and the harness starts the daemon in place of systemd.
+  [/ ~\/stick\/skein\b/, 'skip'],
+  [/^skein daemon --install\b/, (cluster, machine) => cluster.daemon(machine).start()],
   // Each daemon gets its settings as variables, and finds the files of /etc/skein in its home.
   [/^install -D -m 600 (\S+) \/etc\/skein\/\1$/, 'skip'],
   [
@@ -57,10 +52,6 @@ const SUBSTITUTES: readonly (readonly [RegExp, Substitute | 'skip'])[] = [
     (cluster, machine, [, name = '', value = '']) => cluster.configure(machine, name, value),
   ],
   [/^systemctl restart skein$/, (cluster, machine) => cluster.daemon(machine).restart()],
-  [
-    /^systemctl is-active skein$/,
-    (cluster, machine) => api(cluster.daemon(machine).socket, 'GET', '/info'),
-  ],
 ]
 
 /** The machines that the guides use. */
@@ -88,8 +79,6 @@ export class GuideCluster extends TestSwarm {
       })
     })
     for (const machine of MACHINES) mkdirSync(this.home(machine), { recursive: true })
-    // An empty file takes the place of the Debian package.
-    writeFileSync(join(this.home(LAPTOP), 'skein_0.0.0_amd64.deb'), '')
     this.#installPrograms()
   }
 
@@ -118,18 +107,17 @@ export class GuideCluster extends TestSwarm {
 
   /** Forms the swarm of three managers that the other guides start from. */
   async formSwarm(): Promise<void> {
-    await this.follow('first-swarm.md')
+    for (const heading of ['2.', '3.', '4.', '5.', '6.']) await this.follow(INSTALL, heading)
   }
 
-  /** Installs Skein on all nodes, creates a swarm on the first, and connects the laptop to it. */
+  /** Installs Skein on the first node, creates a swarm there, and connects the laptop to it. */
   async initByHand(): Promise<void> {
-    for (const heading of ['1.', '2.']) await this.follow(BY_HAND, heading)
-    await this.#enterSwarm('node1')
-    await this.follow(BY_HAND, '4.')
+    await this.#installByHand('node1')
+    await this.follow(INSTALL, 'Connect a laptop')
   }
 
   async joinByHand(hosts: string): Promise<void> {
-    for (const host of hosts.split(' ')) await this.#enterSwarm(this.#machineAt(host))
+    for (const host of hosts.split(' ')) await this.#installByHand(this.#machineAt(host))
   }
 
   /** The output of each command so far that contains `text`. */
@@ -152,13 +140,8 @@ export class GuideCluster extends TestSwarm {
     copyFileSync(file, join(this.home(this.#machineOf(to)), basename(file)))
   }
 
-  async install(machine: string, pattern: string): Promise<void> {
-    this.#findFile(machine, pattern)
-    await this.daemon(machine).start()
-  }
-
-  async #enterSwarm(machine: string): Promise<void> {
-    for (const step of readGuide(BY_HAND, '3.')) {
+  async #installByHand(machine: string): Promise<void> {
+    for (const step of readGuide(INSTALL, 'Install by hand')) {
       if (step.type === 'command' && step.machine === machine)
         await this.#perform(machine, step.line)
     }

@@ -12,6 +12,9 @@ export const SITE = 'site'
 /** The README's commands are written like those of a guide. */
 export const README = 'README.md'
 
+/** The page that forms the swarm of the other guides. */
+export const INSTALL = 'start/install.md'
+
 /** One step that the reader performs. */
 export type Step =
   | { readonly type: 'command'; readonly machine: string; readonly line: string }

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { ROOT } from '../../../scripts/daemon-process.ts'
-import { LAPTOP, NODES, readGuide } from '../../guides/guide.ts'
+import { INSTALL, LAPTOP, NODES, readGuide } from '../../guides/guide.ts'
 import { TestHosts } from '../../harness/hosts.ts'
 import { busyboxImage } from '../../harness/program-images.ts'
 import { StandInHub } from '../../harness/stand-in-hub.ts'
@@ -15,7 +15,7 @@ import { DebianGuest } from '../debian/debian-guest.ts'
 import { debianTest } from '../debian/debian-test.ts'
 import { GuestNetwork } from '../debian/network.ts'
 
-debianTest('the offline guide takes three bare Debian 13 machines to a service', async (t) => {
+debianTest('the install guide takes three bare Debian 13 machines to a service', async (t) => {
   using home = mkdtempDisposableSync(join(tmpdir(), 'skein-laptop-'))
   const stick = join(home.path, 'stick')
   mkdirSync(stick)
@@ -38,7 +38,8 @@ debianTest('the offline guide takes three bare Debian 13 machines to a service',
   }
 
   let token = ''
-  for (const step of readGuide('install-offline.md')) {
+  const headings = ['Install by hand', 'Run without the internet']
+  for (const step of headings.flatMap((heading) => readGuide(INSTALL, heading))) {
     if (step.type !== 'command') throw new Error('the guide has no files')
     const line = step.line.replace('TOKEN', token).replace('198.51.100.1', guests[0].address)
     const guest = guests[NODES.indexOf(step.machine)]
