@@ -100,7 +100,7 @@ testUnless(missing).serial(
  * already run Skein, so `swarm init` replaces `machine init`.
  */
 function guideCommands(heading: string): string[] {
-  const guide = readFileSync(join(ROOT, 'docs/guides/recover-from-disaster.md'), 'utf8')
+  const guide = readFileSync(join(ROOT, 'docs/guides/back-up-and-recover.md'), 'utf8')
   const section = guide.split(/^## /m).find((text) => text.startsWith(`${heading}\n`)) ?? ''
   const blocks = section.matchAll(/```sh\n *# On your laptop\n([^`]*)```/g)
   return [...blocks].map(([, commands = '']) =>
@@ -134,7 +134,7 @@ testUnless(missing ?? missingServer('sshd')).serial(
       await lost.start()
       checksum = await startDatabase(lost)
       writeFileSync(join(lost.directory, 'repository.env'), await server.startSftp())
-      for (const commands of guideCommands('Prepare'))
+      for (const commands of guideCommands('Schedule backups'))
         await shell(manager, lost.directory, commands)
       await backups.untilSnapshot(manager, 'db')
       const hasState = async () =>
@@ -147,7 +147,7 @@ testUnless(missing ?? missingServer('sshd')).serial(
 
     await fresh.start()
     const [manager, startMs] = [fresh.node(0), Date.now()]
-    const [init, ...rest] = guideCommands('Recover')
+    const [init, ...rest] = guideCommands('Recover from the loss of all machines')
     await shell(manager, safe, init)
     for (const node of [fresh.node(1), fresh.node(2)]) await fresh.join(node, 'worker')
     for (const commands of rest) t.log(await shell(manager, safe, commands))

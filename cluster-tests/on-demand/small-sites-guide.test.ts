@@ -1,4 +1,4 @@
-/** Follows the guide "Run a site on one, two or three machines" as typed. */
+/** Follows the guide "Run a small site" as typed. */
 import { skein, skeinOk } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { GuideCluster, MACHINES } from '../guides/guide-cluster.ts'
@@ -18,7 +18,7 @@ guideTest('the commands of the guide to small sites work as typed', async (t) =>
   for (const heading of ['One machine', 'Two machines']) {
     await cluster.follow(GUIDE, heading)
   }
-  const single = ['service', 'update', '--label-add', 'skein.partition=single', 'journal']
+  const single = ['service', 'update', '--label-add', 'skein.partition=single', 'journal_app']
   t.regex((await skein(first, ...single)).stderr, /standby.*single/)
 
   hosts.setLink(0, 'down')
@@ -34,6 +34,6 @@ guideTest('the commands of the guide to small sites work as typed', async (t) =>
   await cluster.follow(GUIDE, 'When the machine returns')
   await cluster.follow(GUIDE, 'Three machines')
   t.regex(cluster.outputs('node ls').at(-1) ?? '', /node3 +Ready +Drain/)
-  const page = await skeinOk(first, 'exec', 'journal.1', 'cat', '/data/index.html')
+  const page = await skeinOk(first, 'exec', 'journal_app.1', 'cat', '/data/index.html')
   t.deepEqual(page.match(/node\d/g), ['node1', 'node2', 'node1'])
 })
