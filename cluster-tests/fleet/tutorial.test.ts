@@ -22,7 +22,7 @@ import { startInternet } from '../guides/internet.ts'
 import { Reader } from '../guides/reader.ts'
 import { PSQL, missingPostgres } from '../harness/postgres.ts'
 
-const TUTORIAL = 'tutorial.md'
+const TUTORIAL = 'start/tutorial.md'
 const CI_GUIDE = 'deploy-from-ci.md'
 const DOMAIN = 'notes.example.com'
 const FIRST_NOTE = '{"id":1,"text":"Buy milk","done":false}\n'

@@ -1,5 +1,5 @@
 /**
- * Follows the guide "Migrate from Docker Compose" on a machine with a private dockerd, and runs the
+ * Follows the migration guide's steps for Compose on a machine with a private dockerd, and runs the
  * commands with which a deployment offers to carry data over.
  */
 import { mkdirSync, mkdtempSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -16,7 +16,8 @@ import { appImages, canMakeAppImages } from '../harness/app-images.ts'
 import { privateDockerd } from '../harness/peers/dockerd.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 
-const GUIDE = 'migrate-from-docker-compose.md'
+const GUIDE = 'migrate.md'
+const SECTION = 'From Docker Compose'
 const TIMEOUT_MS = 300_000
 const DATA = '/var/lib/postgresql/data'
 
@@ -110,7 +111,7 @@ migrationTest('a running project moves from Docker to Skein with its database', 
   t.is(await orders(), '100000')
 
   const outputs: string[] = []
-  for (const step of readGuide(GUIDE).filter((each) => each.type === 'command')) {
+  for (const step of readGuide(GUIDE, SECTION).filter((each) => each.type === 'command')) {
     const line = step.line.replace('/var/lib/docker', dataRoot)
     outputs.push(await shell(line, line.endsWith('--dry-run') ? EXIT_CHANGED : 0))
   }
