@@ -1,4 +1,4 @@
-/** The kinds of files in a data directory, as in docs/reference/damaged-files.md. */
+/** The kinds of files in a data directory, by what happens if they are damaged. */
 import { readdirSync } from 'node:fs'
 import { join, matchesGlob } from 'node:path'
 

@@ -1,4 +1,4 @@
-/** Handles damaged files in the data directory (docs/reference/damaged-files.md). */
+/** Handles damaged files in the data directory (docs/reference/nodes.md). */
 import { rename } from 'node:fs/promises'
 import { SwarmError, asStorageError, hasErrno, ignoreCode } from './errors.ts'
 import type { Logger } from './log.ts'
