@@ -1,4 +1,4 @@
-/** Checks that the links and source paths in the Markdown files point to something that exists. */
+/** Checks the manual's size and structure, and that links and source paths lead somewhere. */
 import { existsSync, globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import test from 'ava'
@@ -6,6 +6,22 @@ import test from 'ava'
 const PAGES = globSync(['*.md', '{bench,cluster-tests,docs,examples,native,scripts,src}/**/*.md'], {
   exclude: ['**/node_modules'],
 })
+
+const USER_PAGES = '{start,concepts,guides,reference}/*.md'
+
+/** The most handwritten words that each part of docs/ may have. To add some, cut others. */
+const WORD_BUDGETS = {
+  'README.md': 500,
+  start: 5_000,
+  concepts: 8_000,
+  guides: 17_000,
+  reference: 48_000,
+  internals: 24_000,
+}
+
+/** These explain upgrades, so they have to name releases. */
+const PAGES_WITH_RELEASES = ['guides/upgrading.md', 'reference/older-releases.md']
+const RELEASE_OR_FORMAT = /(?<![\w.-])0\.[1-9]\.0(?![\w-]|\.\d)|\b[Ff]ormat \d\b/g
 
 const CODE_BLOCK = /^ *```.*?^ *```/gms
 const CODE_SPAN = /`[^`\n]*`/g
@@ -53,6 +69,28 @@ function findInPages(find: (page: string, markdown: string) => readonly string[]
   )
 }
 
+function handwrittenPages(pattern: string): (readonly [page: string, markdown: string])[] {
+  return globSync(pattern, { cwd: 'docs' })
+    .map((page) => [page, readFileSync(join('docs', page), 'utf8')] as const)
+    .filter(([, markdown]) => !/^# .+\n\n<!-- Generated /.test(markdown))
+}
+
+test('each part of the manual stays within its word budget', (t) => {
+  const parts = Map.groupBy(handwrittenPages('**/*.md'), ([page]) => page.split('/')[0])
+  t.deepEqual(new Set(parts.keys()), new Set(Object.keys(WORD_BUDGETS)))
+  for (const [part, budget] of Object.entries(WORD_BUDGETS)) {
+    const words = parts.get(part)?.flatMap(([, markdown]) => markdown.match(/\S+/g) ?? []) ?? []
+    t.true(words.length <= budget, `docs/${part} has ${words.length} words, and may have ${budget}`)
+  }
+})
+
+test('only the pages on upgrading name a release or a format', (t) => {
+  const mentions = handwrittenPages(USER_PAGES)
+    .filter(([, markdown]) => markdown.replace(CODE_BLOCK, '').match(RELEASE_OR_FORMAT) !== null)
+    .map(([page]) => page)
+  t.deepEqual(mentions.toSorted(), PAGES_WITH_RELEASES)
+})
+
 test('every relative link and anchor in the Markdown files resolves', (t) => {
   t.true(PAGES.includes('docs/internals/architecture.md'))
   t.deepEqual(findInPages(brokenLinks), [])
@@ -74,9 +112,9 @@ test('the architecture page lists every folder of src/', (t) => {
   )
 })
 
-test('the index links to every guide and reference page', (t) => {
+test('the index links to every page for users', (t) => {
   const index = readFileSync('docs/README.md', 'utf8')
-  const pages = globSync('{guides,reference}/*.md', { cwd: 'docs' })
+  const pages = globSync(USER_PAGES, { cwd: 'docs' })
   t.deepEqual(
     pages.filter((page) => !index.includes(`](${page})`)),
     [],

@@ -71,7 +71,9 @@ containerTest('the CLI and the daemon give the answers that earlier releases gav
 })
 
 test('the upgrade guide names every intended difference', (t) => {
-  const sections = readFileSync(join(ROOT, 'docs/guides/upgrading.md'), 'utf8').split('\n## ')
+  const sections = ['docs/guides/upgrading.md', 'docs/reference/older-releases.md'].flatMap(
+    (page) => readFileSync(join(ROOT, page), 'utf8').split('\n## '),
+  )
   for (const [release, intended] of Object.entries(INTENDED)) {
     const notes = sections.find((section) => section.startsWith(`Upgrading from ${release}`)) ?? ''
     t.deepEqual(
