@@ -101,7 +101,7 @@ export class GuideCluster extends TestSwarm {
   async follow(guide: string, heading?: string): Promise<void> {
     for (const step of readGuide(guide, heading)) {
       if (step.type === 'file') saveFile(this.home(LAPTOP), step)
-      else await this.#perform(step.machine, step.line)
+      else await this.perform(step.machine, step.line)
     }
   }
 
@@ -143,7 +143,7 @@ export class GuideCluster extends TestSwarm {
   async #installByHand(machine: string): Promise<void> {
     for (const step of readGuide(INSTALL, 'Install by hand')) {
       if (step.type === 'command' && step.machine === machine)
-        await this.#perform(machine, step.line)
+        await this.perform(machine, step.line)
     }
   }
 
@@ -178,7 +178,8 @@ export class GuideCluster extends TestSwarm {
     return machine
   }
 
-  async #perform(machine: string, line: string): Promise<void> {
+  /** Runs one command on a machine, as if it were a step of a guide. */
+  async perform(machine: string, line: string): Promise<void> {
     for (const [pattern, substitute] of SUBSTITUTES) {
       const match = pattern.exec(line)
       if (match === null) continue
