@@ -1,7 +1,7 @@
 /*
  * Tells a standby that the task of its pair is still running here, whatever state the daemon is in
- * (docs/internals/standbys.md). A query is a datagram with `?` and the pair's ID. The reply has `!`
- * instead, and is sent only while the task's process is alive and not frozen.
+ * (docs/internals/slot.md#standbys). A query is a datagram with `?` and the pair's ID. The reply
+ * has `!` instead, and is sent only while the task's process is alive and not frozen.
  *
  * The sockets are bound to single addresses, so they get the unicast datagrams of a port whose
  * broadcasts go to the daemon.

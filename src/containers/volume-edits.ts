@@ -1,6 +1,6 @@
 /**
  * Compares a client's files with those in the volume of a data folder, and replaces them
- * (docs/internals/compose-mounts.md#local-edits).
+ * (docs/internals/volumes.md#bind-mounts).
  */
 import { createHash } from 'node:crypto'
 import { lchown, lstat, lutimes, mkdir, open, rename, rm, writeFile } from 'node:fs/promises'

@@ -1,6 +1,6 @@
 /**
  * Counts the requests that tasks with a standby get from other machines, in nftables counters that
- * keep working while the daemon is down (docs/internals/standbys.md).
+ * keep working while the daemon is down (docs/internals/slot.md#standbys).
  *
  * A request is a packet from a connection's client that ends a write: a TCP segment with PSH, or a
  * datagram. A packet from this node counts only as far as the task's callers on this node have had

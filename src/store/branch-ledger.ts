@@ -3,6 +3,8 @@
  *
  * A primary that hears its standby rarely stores anything. The standby has the figures from the
  * last heartbeat, stores them if it takes over, and gives them back when the two meet.
+ *
+ * This spares flash storage. If both nodes lose power, they forget up to ten minutes of figures.
  */
 import {
   UNUSED,

@@ -1,6 +1,6 @@
 /**
  * When both nodes of a pair have run its task since their last common copy, each has a *branch* of
- * the data. These figures decide which branch continues (docs/internals/standbys.md).
+ * the data. These figures decide which branch continues (docs/internals/slot.md#standbys).
  */
 
 export interface UseCounts {

@@ -1,6 +1,6 @@
 /**
- * Decides whether one node of a pair runs its slot (docs/internals/standbys.md). It has no timers
- * and does no I/O, so the agent and the random worlds run the same code.
+ * Decides whether one node of a pair runs its slot (docs/internals/slot.md#standbys). It has no
+ * timers and does no I/O, so the agent and the random worlds run the same code.
  *
  * ```
  *              primary absent for the delay,

@@ -1,5 +1,5 @@
 /**
- * What a node remembers about copies of volumes (docs/internals/features/volume-copies.md):
+ * What a node remembers about copies of volumes (docs/internals/volumes.md#copies):
  *
  * ```
  *   volumes/.copies/NAME/identity    see `identity-file.ts`

@@ -1,6 +1,6 @@
 /**
- * What this node's pairs know about their volumes (docs/internals/features/volume-copies.md). They
- * take over without a leader, so the replica may still name another node or an older branch.
+ * What this node's pairs know about their volumes (docs/internals/volumes.md#copies). They take
+ * over without a leader, so the replica may still name another node or an older branch.
  */
 import type { Backup } from '../store/tables/backups.ts'
 import type { Task } from '../store/tables/tasks.ts'

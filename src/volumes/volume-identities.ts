@@ -1,6 +1,6 @@
 /**
- * Keeps each volume's identity in step with its files (docs/internals/volume-identity.md). The
- * caller of a method that uses the disk must hold the volume exclusively, except for `peek`.
+ * Keeps each volume's identity in step with its files (docs/internals/volumes.md). The caller of a
+ * method that uses the disk must hold the volume exclusively, except for `peek`.
  *
  * Invariant: a version that has left this node in a snapshot is durably replaced before the files
  * can change.

@@ -1,6 +1,6 @@
 /**
  * Translates the network settings that work only on one machine. `stack/groups/` then keeps their
- * services on one node (docs/internals/compose-mounts.md#groups).
+ * services on one node (docs/internals/volumes.md#bind-mounts).
  */
 import { blockContains, ipFamily, parseIp, parseIpBlock } from '../../base/ip-block.ts'
 import { ownValue } from '../../base/reserved-key.ts'

@@ -2,7 +2,7 @@
  * Grants the leases of `single` tasks (`store/leases.ts`), so that at most one copy of each slot
  * runs. One granter exists per leadership term. It reads only the committed store, and the caller
  * must confirm the leader's quorum after a request has arrived and before it asks for the answer.
- * `docs/internals/leases.md` has the safety argument.
+ * `docs/internals/slot.md#leases` has the safety argument.
  */
 import type { Clock } from '../../base/clock.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'

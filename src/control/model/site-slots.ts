@@ -1,4 +1,4 @@
-/** Finds the sites of slots, and the slots and nodes of sites (docs/internals/site-replicas.md). */
+/** Finds the sites of slots, and the slots and nodes of sites (docs/internals/slot.md#sites). */
 import { siteOf } from '../../store/specs/node-labels.ts'
 import { isPerSite, replicasPerSite } from '../../store/specs/site-replicas.ts'
 import type { Node } from '../../store/tables/nodes.ts'

@@ -1,4 +1,10 @@
-/** Brings the slots' records into line with the volumes that nodes report. */
+/**
+ * Brings the slots' records into line with the volumes that nodes report.
+ *
+ * Any member can report any version. A record therefore follows newer data only to the slot's
+ * standby, a node with a recorded copy, or a node that the slot's own node names as the other end
+ * of a copy.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { nameBeforeKept } from '../../store/specs/local-volume.ts'

@@ -1,7 +1,7 @@
 /**
  * Plans the changed slots of the services that have or want standbys
- * (docs/internals/standby-planner.md). It follows their pairs at the start of a pass, and looks
- * after their standbys at the end, when the ordinary tasks have taken the capacity that they need.
+ * (docs/internals/slot.md#standbys). It follows their pairs at the start of a pass, and looks after
+ * their standbys at the end, when the ordinary tasks have taken the capacity that they need.
  */
 import { at } from '../../base/assert.ts'
 import { slotKey, type Task } from '../../store/tables/tasks.ts'

@@ -7,6 +7,8 @@
  *
  * The phase is stored, but its timer is not: the wait starts over under a new leader, and whenever
  * the phase leaves `waiting`.
+ *
+ * A failure is read from the stored tasks, so an election does not excuse it.
  */
 import { byName, nameList } from '../../base/wording.ts'
 import {

@@ -1,5 +1,5 @@
 /**
- * The facts about a slot that has or wants a standby (docs/internals/standby-planner.md). The two
+ * The facts about a slot that has or wants a standby (docs/internals/slot.md#standbys). The two
  * nodes of a pair decide alone, so the store may describe an earlier turn.
  */
 import { defined } from '../../base/assert.ts'

@@ -1,6 +1,6 @@
 /**
- * What the leader may conclude about a pair (docs/internals/standby-planner.md). The two nodes
- * decide alone, so the store may describe an earlier turn, above all just after an outage.
+ * What the leader may conclude about a pair (docs/internals/slot.md#standbys). The two nodes decide
+ * alone, so the store may describe an earlier turn, above all just after an outage.
  */
 import { pairDefinedBy, pairReportOf, type Pair } from '../../store/specs/standby.ts'
 import { slotVolumesId, type VolumeLocation } from '../../store/tables/slot-volumes.ts'

@@ -1,6 +1,6 @@
 /**
  * The volumes on a fake swarm's nodes, each with its identity and the writes that it holds. They
- * follow the rules in docs/internals/volume-identity.md, and the real check guards each start.
+ * follow the rules in docs/internals/volumes.md, and the real check guards each start.
  */
 import { newIdentifier } from '../../base/identifiers.ts'
 import { features } from '../../store/features.ts'

@@ -1,7 +1,7 @@
 /**
- * Reasons with reports that omit a pair's routine copies (docs/internals/volume-identity.md). Such
- * a report is only a lower bound. Ending the pair asks both of its nodes for their exact versions,
- * and each answers with a report that no longer lags.
+ * Reasons with reports that omit a pair's routine copies (docs/internals/volumes.md). Such a report
+ * is only a lower bound. Ending the pair asks both of its nodes for their exact versions, and each
+ * answers with a report that no longer lags.
  */
 import { findPair, partnerOf } from '../../store/specs/standby.ts'
 import type { VolumeVersion } from '../../store/specs/volume-version.ts'

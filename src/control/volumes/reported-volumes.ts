@@ -2,6 +2,9 @@
  * Finds a slot's data among the volumes that nodes have reported (`store/tables/volumes.ts`), and
  * keeps the data of one site from serving another. Sites use the same volume names, so a node that
  * has been relabelled, or that has received a copy, may have another site's data under that name.
+ *
+ * A volume with driver options has no identity, so it counts as a site's data only while the slot's
+ * record names its node. A volume that no record has claimed is used by its node's site.
  */
 import { requiredVolumes } from '../../store/specs/compose-mounts.ts'
 import { siteOf } from '../../store/specs/node-labels.ts'

@@ -1,4 +1,7 @@
-/** Sends the swarm's problems to webhooks. See docs/internals/features/alerts.md. */
+/**
+ * Sends the swarm's problems to webhooks; start reading at `member-alerts.ts`. Only managers send
+ * alerts, so nothing reports that all of them are off.
+ */
 import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { LeaderQuery } from '../../cluster/leader-query.ts'

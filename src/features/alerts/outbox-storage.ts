@@ -1,4 +1,8 @@
-/** Storage for outboxes. The leader's outboxes are replicated, so the next leader can read them. */
+/**
+ * Storage for outboxes. The leader's outboxes are replicated, so the next leader can read them.
+ *
+ * Every write is conditional on the webhook's version, so a former leader cannot add to a queue.
+ */
 import { proposeContended } from '../../store/transactions/contended-proposal.ts'
 import { TRANSACTION_ACTIONS_MAX, putAction } from '../../store/transactions/transaction.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'

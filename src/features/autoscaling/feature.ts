@@ -1,4 +1,13 @@
-/** Scales services with their load. See docs/internals/features/autoscaling.md. */
+/**
+ * Scales services with their load.
+ *
+ * The loop only changes replica counts, and the planner does the rest.
+ *
+ * Known weaknesses:
+ * - A replica that cannot be measured stops the scaling of its service in both directions.
+ * - A node that does not answer delays the round for all services.
+ * - A compromised worker can misreport its tasks' usage, and so move a count within its limits.
+ */
 import { LeaderQuery } from '../../cluster/leader-query.ts'
 import type { Feature } from '../../daemon/feature.ts'
 import type { Loop } from '../../store/loops/loop.ts'

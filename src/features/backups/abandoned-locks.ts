@@ -4,6 +4,12 @@
  * `restic unlock` cannot decide that. It removes every lock whose time is 30 minutes behind its own
  * clock, and every lock with its own host name whose PID it cannot find. It also cannot be given an
  * ID. It therefore runs only if all locks are known to be abandoned.
+ *
+ * Known weaknesses:
+ * - A lock that appears just before `unlock` runs is removed too, if its clock is 30 minutes behind
+ *   or it has the abandoned lock's host name. Without namespaces, or with a damaged lock, any is.
+ * - A prune that was frozen for over an hour can resume without its lock, and delete data that a
+ *   later snapshot uses. The next backup or check finds the loss.
  */
 import * as z from 'zod'
 import { readTextFile } from '../../base/json-file.ts'

@@ -1,4 +1,10 @@
-/** Decides which node backs up which volumes of a service, or the swarm's state. */
+/**
+ * Decides which node backs up which volumes of a service, or the swarm's state.
+ *
+ * A standby's node has an assignment too, so that it holds the secret's key before a takeover.
+ * restic does not create a repository atomically, so only the node of the oldest assignment creates
+ * a shared one. Two secrets that describe the same new repository can still race.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import { identifierFrom } from '../../base/identifiers.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'

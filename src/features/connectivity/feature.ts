@@ -1,4 +1,12 @@
-/** Finds the step at which a connection between two services fails, for `skein explain --to`. */
+/**
+ * Finds the step at which a connection between two services fails, for `skein explain --to`.
+ *
+ * The manager gathers all the evidence first, and then judges it (`steps.ts`). Only the addresses
+ * of tasks and services are probed, and no query goes to an outside DNS server.
+ *
+ * Known weaknesses: a name that needs a search domain or an outside server is reported as unknown.
+ * The resolver is tested only over TCP, and the probes are too small to find MTU problems.
+ */
 import type { MeshMethod } from '../../base/mesh-method.ts'
 import type { Feature } from '../../daemon/feature.ts'
 import { PROBE_METHOD, RESOLVE_METHOD, SOCKETS_METHOD } from './methods.ts'

@@ -1,4 +1,11 @@
-/** Serves the dashboard on the port of `--ui-addr`. Without that flag, none of it is loaded. */
+/**
+ * Serves the dashboard on the port of `--ui-addr`. Without that flag, none of it is loaded.
+ *
+ * The dashboard is a client of the API, which authorises and audits each request. It holds no
+ * orchestration logic. `server/` also runs in `skein ui`, and `scripts/dashboard.ts` bundles
+ * `web/`. Views render from the stream of changes wherever they can, because workers and cut-off
+ * nodes serve it too. They ask for measurements only while they are visible.
+ */
 import { Lazy } from '../../base/lazy.ts'
 import { portStatus } from '../../http/port-settings.ts'
 import type { Feature } from '../../daemon/feature.ts'

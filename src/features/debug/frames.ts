@@ -1,4 +1,8 @@
-/** The frames of a debug session, which add three streams to Docker's. */
+/**
+ * The frames of a debug session, which add three streams to Docker's.
+ *
+ * The end of the input is a frame too, so a closed connection means that the client has left.
+ */
 import { FRAME_STREAMS, completeFrames } from '../../http/stream-frames.ts'
 
 export const STREAMS = { ...FRAME_STREAMS, stdin: 0, resize: 4, exit: 5 } as const

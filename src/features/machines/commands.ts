@@ -1,3 +1,7 @@
+/**
+ * Installs, upgrades and removes Skein over SSH, with no code in the daemon. The paths, settings
+ * and systemd unit come from `setup/install/`, as they do for `skein daemon --install`.
+ */
 import type { CliFeature } from '../../cli/feature.ts'
 
 export const machines: CliFeature = {

@@ -1,4 +1,9 @@
-/** Serves this node's metrics to the API, to managers, and on the port of `--metrics-addr`. */
+/**
+ * Serves this node's metrics to the API, to managers, and on the port of `--metrics-addr`.
+ *
+ * Components keep plain totals and know nothing about Prometheus. The files in `collectors/` read
+ * them during a scrape, which leaves out any collector that fails or is too slow.
+ */
 import type { Metrics, MetricsComponents } from './interfaces.ts'
 import { METRICS_STREAM } from './methods.ts'
 import type { EventCounts } from './metric-sources.ts'

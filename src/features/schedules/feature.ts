@@ -1,4 +1,10 @@
-/** Runs jobs on a schedule or on request. See docs/internals/features/schedules.md. */
+/**
+ * Runs jobs on a schedule or on request.
+ *
+ * Schedules have a loop of their own, so that the planner never depends on the wall clock. A run is
+ * an iteration of the job, and the planner creates tasks only while `scheduleStatus` has one in
+ * progress.
+ */
 import type { Feature } from '../../daemon/feature.ts'
 import { TaskDirectories } from '../../runtime/task-directory.ts'
 import type { Loop } from '../../store/loops/loop.ts'

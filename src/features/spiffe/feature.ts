@@ -1,4 +1,10 @@
-/** Gives tasks SPIFFE identities. */
+/**
+ * Gives tasks SPIFFE identities.
+ *
+ * Managers sign them without needing a leader (`authority/`). Each node generates its own keys, and
+ * gives each task a socket that identifies it (`workload/`). A task starts only once its
+ * certificate is ready. After that, the node needs a manager only for renewals and tokens.
+ */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Agent } from '../../agent/agent.ts'

@@ -1,4 +1,15 @@
-/** Shows standbys, and serves `skein task`. See docs/internals/features/standbys.md. */
+/**
+ * Shows standbys, and serves `skein task`.
+ *
+ * The agents run standbys by themselves (docs/internals/slot.md#standbys), so the store may not
+ * show a takeover. This feature asks a pair's nodes when a client reads the result. Task lists use
+ * `StandbyView` to hide the waiting task, but code that accounts for secrets, images or addresses
+ * must see every task.
+ *
+ * Known weaknesses: without a leader, `logs --follow` stays with the old primary, and so does
+ * `exec` on a manager outside the pair until a command such as `status` has asked the nodes. A
+ * power cut just after a `skein task` command can lose its audit event.
+ */
 import type { Agent } from '../../agent/agent.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import { addAuditOutbox } from '../../daemon/audit-outbox.ts'

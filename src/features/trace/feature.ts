@@ -1,4 +1,9 @@
-/** Traces the programs, connections and OOM kills of tasks. */
+/**
+ * Traces the programs, connections and OOM kills of tasks.
+ *
+ * An eBPF probe recognises tasks by their cgroups. It cannot see a task that has no cgroup of its
+ * own, or that runs in a sandbox with its own kernel.
+ */
 import { Lazy } from '../../base/lazy.ts'
 import type { TraceComponents } from './routes.ts'
 import type { Feature } from '../../daemon/feature.ts'

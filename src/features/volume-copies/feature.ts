@@ -1,4 +1,14 @@
-/** Lets managers and pairs copy volumes between nodes. The code is loaded on first use. */
+/**
+ * Lets managers and pairs copy volumes between nodes. The code is loaded on first use.
+ *
+ * See docs/internals/volumes.md#copies, which has the main weaknesses. These are the others:
+ * - Memory grows with the number of files and chunks. The tables are not moved to the disk, because
+ *   a volume must be able to leave a node whose disk is full.
+ * - One changed file still makes the source list all files twice, and the destination three times.
+ * - A first copy is written twice on the destination: as received chunks, and as files.
+ * - Sockets and device files are in no manifest, so an update in place leaves the old ones.
+ * - A patch creates no holes, so a sparse file can take more space than on the source.
+ */
 import { join } from 'node:path'
 import type { LocalPairs } from '../../agent/standby/interfaces.ts'
 import type { NodeChecks } from '../../control/transfers/interfaces.ts'

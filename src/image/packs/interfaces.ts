@@ -1,6 +1,6 @@
 /**
  * A pack holds images as chunks, for nodes that cannot fetch them
- * (docs/internals/features/bundles.md). It consists of a catalogue (`catalogue.ts`) and the frames
+ * (docs/internals/features.md#bundles). It consists of a catalogue (`catalogue.ts`) and the frames
  * that it announces (`pack-frames.ts`).
  */
 import type { Requester } from '../../identity/requester.ts'

@@ -1,6 +1,8 @@
 /**
  * Ranks other nodes as sources of content, by the uplinks that a transfer would cross. In a swarm
  * without site labels, every node has the rank {@link NEAR}.
+ *
+ * A node that restarts forgets which layers came from other sites, and then ranks as their source.
  */
 import type { ImagePeers, NodePlace } from '../interfaces.ts'
 

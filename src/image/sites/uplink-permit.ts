@@ -4,6 +4,9 @@
  *
  * The arbiter (`permit-arbiter.ts`) is the node with the lowest ID among those that respond. A node
  * that reaches none with a lower ID is its own arbiter, so it never depends on any other node.
+ *
+ * A holder never waits for another claimant, so there is no deadlock. Unlike chunks, a blob is
+ * passed on only when it is complete, so the next node starts it again if the holder dies.
  */
 import { backoffMs } from '../../base/backoff.ts'
 import { BoundedMap } from '../../base/bounded-map.ts'

@@ -1,6 +1,6 @@
 /**
  * The protocols through which an API client that is not a member uses the mesh port. The mesh only
- * passes on their streams (docs/internals/features/deploy-keys.md).
+ * passes on their streams (docs/internals/features.md#deploy-keys).
  */
 import type { StreamHandler } from '../transport/host.ts'
 

@@ -1,6 +1,9 @@
 /**
  * Lets managers measure any node. Measurements cross the mesh only when a manager asks for them,
  * and never enter the Raft log.
+ *
+ * A reading has cumulative counters and the node's monotonic time, so the caller computes rates
+ * without comparing clocks.
  */
 import type { HistoryQuery, NodeHistory, NodeReading } from './interfaces.ts'
 import type { ReadingOptions, SwarmUsage } from './interfaces.ts'

@@ -1,4 +1,9 @@
-/** Tells a standby whether its partner has died, or whether it has lost the network itself. */
+/**
+ * Tells a standby whether its partner has died, or whether it has lost the network itself.
+ *
+ * Only hosts on the link to the partner count, because a second uplink proves nothing about that
+ * cable. The partner's keeper is asked over UDP, because a frozen daemon still holds the TCP port.
+ */
 import { once } from 'node:events'
 import { readFile } from 'node:fs/promises'
 import { connect } from 'node:net'

@@ -1,5 +1,5 @@
 /**
- * What belongs to a deploy key (docs/internals/features/deploy-keys.md).
+ * What belongs to a deploy key (docs/internals/features.md#deploy-keys).
  *
  * An object belongs to the stack that is recorded in it, whatever its name is. Names only limit
  * what a key may create, so that it cannot take a name that another stack would use.

@@ -1,6 +1,9 @@
 /**
  * Describes a running stack as a stack file without secrets. The file is meant to be edited and
  * posted together with its original text, so it need not be complete (`spec-merge.ts`).
+ *
+ * The placeholder for a secret is a required variable, which the daemon sets only for such an edit.
+ * A copy that is deployed in any other way therefore fails, instead of overwriting passwords.
  */
 import { UNCHANGED_VARIABLE, type StackDefinitionJson } from '../../api/stacks/stack-json.ts'
 import { SwarmError } from '../../base/errors.ts'

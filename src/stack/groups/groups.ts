@@ -1,7 +1,7 @@
 /**
  * Keeps the services that Compose's single host ties together on one node. Each tie gives its
  * services an anchor volume, so that the rules for shared volumes apply to them
- * (docs/internals/compose-mounts.md#groups).
+ * (docs/internals/volumes.md#bind-mounts).
  */
 import { nameList } from '../../base/wording.ts'
 import { SINGLE_NODE_KEY, wantsSingleNode } from '../../compose/dialect/single-host.ts'

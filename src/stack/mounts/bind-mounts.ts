@@ -1,6 +1,14 @@
 /**
  * Makes the bind mounts and external volumes of a Compose file work in a swarm
- * (docs/internals/compose-mounts.md).
+ * (docs/internals/volumes.md#bind-mounts).
+ *
+ * Known weaknesses:
+ * - The secrets of a removed mount, and a data folder's first files, stay until the stack is
+ *   removed.
+ * - Nodes report an external volume only once its service exists, so a dry run shows it as missing.
+ * - Host paths are checked only during a deployment, so a node that joins later may reject the
+ *   task.
+ * - Anchors belong to a stack. Another stack follows a shared path only by finding it on that node.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { filterQuery, type SwarmApi } from '../../client/swarm-api.ts'

@@ -1,6 +1,6 @@
 /**
  * The settings with which `skein deploy` gives services what Compose has on a single host
- * (docs/internals/compose-mounts.md#groups). They are labels and driver options because the docker
+ * (docs/internals/volumes.md#bind-mounts). They are labels and driver options because the docker
  * CLI drops unknown fields when it updates a service.
  */
 import type { MountSpec, NetworkAttachment, ServiceSpec, TaskSpec } from './spec.ts'

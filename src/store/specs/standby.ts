@@ -1,7 +1,7 @@
 /**
  * A slot with a standby belongs to a *pair* of nodes, which take *turns* to run it. Each takeover
  * starts the next turn, so a turn's number says which node is the *primary*. The standby's task
- * defines the pair (docs/internals/standbys.md).
+ * defines the pair (docs/internals/slot.md#standbys).
  */
 import { NS_PER_MS } from '../../base/numbers.ts'
 import { parseDuration } from '../../formats/quantity.ts'

@@ -1,8 +1,8 @@
 /**
  * Identifies the data in a volume, so that two directories can be compared without reading them
- * (docs/internals/volume-identity.md). All copies of a volume have the same ID. Its generation
- * rises when it is written after a snapshot. A copy that is written starts a new branch, so two
- * nodes never give different data the same branch and generation.
+ * (docs/internals/volumes.md). All copies of a volume have the same ID. Its generation rises when
+ * it is written after a snapshot. A copy that is written starts a new branch, so two nodes never
+ * give different data the same branch and generation.
  *
  * ```
  *   branch a   1 ── 2 ── 3 ── 4        the original

@@ -1,6 +1,9 @@
 /**
  * The channels of bundles that the swarm follows, at most one for each stack. The site's variables
  * and the channel's credentials are sealed like a secret that no task references.
+ *
+ * The status is written only when a result, a phase or the channel's reachability changes, so an
+ * idle check writes nothing. A result and its webhook notices are one transaction.
  */
 import { identifierFrom } from '../../base/identifiers.ts'
 import { requiredFormat } from '../features.ts'

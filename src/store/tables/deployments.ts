@@ -1,6 +1,6 @@
 /**
  * The deployments of stacks. A client submits one and watches it, and the leader carries it out
- * (docs/internals/features/deployments.md).
+ * (`features/deployments/`).
  */
 import { identifierFrom } from '../../base/identifiers.ts'
 import { requiredFormat } from '../features.ts'

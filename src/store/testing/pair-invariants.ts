@@ -1,6 +1,7 @@
 /**
- * The invariants of a pair that hold whatever happens (docs/internals/standbys.md). They are judged
- * by what the simulated machines and their clients really did, and not by the rule's own figures.
+ * The invariants of a pair that hold whatever happens (docs/internals/slot.md#standbys). They are
+ * judged by what the simulated machines and their clients really did, and not by the rule's own
+ * figures.
  */
 import assert from 'node:assert/strict'
 import type { PairMachine } from './pair-machine.ts'

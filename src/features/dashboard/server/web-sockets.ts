@@ -1,4 +1,8 @@
-/** Accepts WebSockets, sends with backpressure, and closes those that stop responding. */
+/**
+ * Accepts WebSockets, sends with backpressure, and closes those that stop responding.
+ *
+ * Streams use them because all of a browser's tabs share six HTTP/1.1 connections to a host.
+ */
 import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { WebSocketServer, type WebSocket } from 'ws'

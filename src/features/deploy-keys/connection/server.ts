@@ -4,6 +4,9 @@
  * Invariants: a stream reaches the API only as the key that its connection logged in with; a
  * connection ends as soon as this replica shows that its key was removed or that this node was
  * demoted, and within about `UNCONFIRMED_MS` if the replica can no longer be shown to be current.
+ *
+ * Failed logins do not slow down their source address, because the secret cannot be guessed and
+ * many CI runners share an address.
  */
 import { timingSafeEqual } from 'node:crypto'
 import type { Duplex } from 'node:stream'

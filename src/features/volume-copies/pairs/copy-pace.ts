@@ -1,6 +1,8 @@
 /**
  * Bounds the share of time for which a pair's copies pause its task. Each pause is followed by an
  * interval that is a hundred times as long, as far as the service's labels allow.
+ *
+ * Copies on request, such as those after a reconnection, can exceed that share.
  */
 import type { DataPolicy } from '../../../store/specs/data-policy.ts'
 import { PAUSED_SHARE_MAX } from '../../../store/specs/volume-failover.ts'

@@ -1,4 +1,10 @@
-/** The primary's side of a pair's copies, for one turn. It plays the manager's part. */
+/**
+ * The primary's side of a pair's copies, for one turn. It plays the manager's part.
+ *
+ * It offers its task's version, checks its volumes against the standby's snapshots, runs a session
+ * if they differ, and confirms the new snapshots. A final copy leaves its own volumes unchanged, so
+ * it can resume if the takeover is withdrawn.
+ */
 import type { PairCopy } from '../../../agent/standby/interfaces.ts'
 import { defined } from '../../../base/assert.ts'
 import { backoffMs } from '../../../base/backoff.ts'
