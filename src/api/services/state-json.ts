@@ -1,4 +1,4 @@
-/** The `SkeinState` field of a service (docs/reference/readiness.md). */
+/** The `SkeinState` field of a service (`control/state/readiness.ts`). */
 import type { FailureKind, Readiness } from '../../control/state/readiness.ts'
 
 export interface StateJson {

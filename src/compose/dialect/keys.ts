@@ -1,6 +1,6 @@
 /**
  * What `skein deploy` does with each key of the Compose specification. A nested key that is not
- * listed is treated like its parent. `docs/reference/compose-keys.md` describes this table.
+ * listed is treated like its parent. `docs/reference/compose.md` describes this table.
  */
 import { isRecord } from '../../base/json.ts'
 import type { Path } from '../errors.ts'

@@ -78,7 +78,7 @@ test('the table and the parser cover every key of the Compose specification', (t
 })
 
 test('the reference lists every key in the section for its outcome', (t) => {
-  const sections = read('../../../docs/reference/compose-keys.md').split(/^## /m)
+  const sections = read('../../../docs/reference/compose.md').split(/^## /m)
   const titles = {
     works: 'Supported',
     irrelevant: 'Ignored',

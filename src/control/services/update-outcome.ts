@@ -23,7 +23,10 @@ export interface UpdateContext extends ServiceContext {
   readonly fit: FitCheck
 }
 
-/** Any failure rolls the canaries back, whatever the failure action and ratio. */
+/**
+ * Any failure rolls the canaries back, whatever the failure action and ratio, because Docker's
+ * clients fill in `pause` whether or not the user chose it.
+ */
 export function maybeEndCanaryPhase(context: UpdateContext, update: UpdateProgress): boolean {
   const [failedId] = update.failedIds
   if (failedId === undefined) return maybePromote(context, [...update.canaries.values()])

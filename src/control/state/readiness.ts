@@ -1,10 +1,15 @@
 /**
- * Defines when a service is ready (docs/reference/readiness.md). It reads no store, so that a
- * client can apply the same rules to the responses of an older daemon.
+ * Defines when a service is ready, for deployments, commands that wait, scheduled jobs and sites.
+ * It reads no store, so that a client can apply the same rules to the responses of an older daemon.
  */
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { isGlobal, isJob } from '../model/service-mode.ts'
 
+/**
+ * The first that applies. A service is `held` if it was restored from a backup and waits for its
+ * volumes, and `scheduled` if it is a job that runs only on its schedule or on request. A failure
+ * is separate from the phase, because a service converges again after a rollback.
+ */
 type Phase =
   | 'held'
   | 'scheduled'
