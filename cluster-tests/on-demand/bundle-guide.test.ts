@@ -38,7 +38,7 @@ test('a site without a network gets a stack, and an update of at most 2 %', asyn
   await skeinOk(swarm.node(0), 'image', 'tag', IMAGE, 'busybox:1.37')
 
   const transcript: { line: string; output: string }[] = []
-  for (const step of readGuide('deliver-a-bundle.md')) {
+  for (const step of readGuide('bundles.md')) {
     if (step.type === 'file') {
       saveFile(home(LAPTOP), step)
       continue
@@ -64,6 +64,7 @@ test('a site without a network gets a stack, and an update of at most 2 %', asyn
     'Hello from version 1\n',
     'Hello from version 2\nOpen from 8 to 6\n',
     'Hello from version 1\nOpen from 9 to 5\n',
+    'Hello from version 2\n',
   ])
   t.regex(outputs('--dry-run').join(''), /exit code 10\n$/)
   t.regex(outputs('echo refused').join(''), /is older than version \d+.*\nrefused\n$/s)
