@@ -1,6 +1,7 @@
 /**
- * The swarm that `docs/reference/network-policy.md` describes: a manager, a worker that runs `db`,
- * and two outside hosts. It reads the policy and the expected results from that page.
+ * A swarm for testing network rules: a manager, a worker that runs `db`, and two outside hosts.
+ * `api`, `web` and `vault` run on both nodes. The rules are the example in
+ * `docs/reference/policy.md`.
  */
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
@@ -15,9 +16,9 @@ import { runningTasks } from './running-tasks.ts'
 import { IMAGE } from './swarm.ts'
 import { namespaceOf, resolve } from './task-dns.ts'
 
-const PAGE = readFileSync(join(ROOT, 'docs/reference/network-policy.md'), 'utf8')
+const PAGE = readFileSync(join(ROOT, 'docs/reference/policy.md'), 'utf8')
 
-export const DOCUMENTED_POLICY = parse(/```yaml\n([^`]+)```/.exec(PAGE)?.[1] ?? '') as {
+export const DOCUMENTED_POLICY = parse(/```yaml\n(network:[^`]+)```/.exec(PAGE)?.[1] ?? '') as {
   readonly network: readonly object[]
 }
 
@@ -32,12 +33,34 @@ export type Connection = readonly [namespace: string, address: string, port: num
 
 type Results = Readonly<Record<string, readonly string[]>>
 
-/** Returns the results in each row of the page's tables. */
-export function documentedResults(): Results {
-  const rows = PAGE.matchAll(/^\| ([^|]+) \| ((?:(?:allowed|refused) \| ?)+)$/gm)
-  return Object.fromEntries(
-    [...rows].map(([, row = '', cells = '']) => [row, cells.match(/\w+/g) ?? []]),
-  )
+/** The results under `DOCUMENTED_POLICY`. A pair is for connections from `api` and from `web`. */
+export const EXPECTED_RESULTS: Results = {
+  'Virtual IP, same node': ['allowed', 'refused'],
+  'Virtual IP, other node': ['allowed', 'refused'],
+  'Virtual IP over IPv6, other node': ['allowed', 'refused'],
+  'Task address, same node': ['allowed', 'refused'],
+  'Task address, other node': ['allowed', 'refused'],
+  'Task address over IPv6, same node': ['allowed', 'refused'],
+  'Task address, other node, encrypted': ['allowed', 'refused'],
+  "Virtual IP at a published port's target": ['allowed', 'refused'],
+  'Published port, same node': ['allowed', 'allowed'],
+  'Published port, other node': ['allowed', 'allowed'],
+  'Listed address and port': ['allowed', 'allowed'],
+  'Listed IPv6 address and port': ['allowed', 'allowed'],
+  'Listed address, other port': ['allowed', 'refused'],
+  'Listed IPv6 address, other port': ['allowed', 'refused'],
+  'Other address': ['allowed', 'refused'],
+  "The task's own node": ['allowed', 'refused'],
+  "The task's own node, at its gateway address": ['allowed', 'refused'],
+  'Another node': ['allowed', 'refused'],
+  'From an outside host to the published port of `db`': ['allowed'],
+  'From an outside host to the published port of `db`, through the other node': ['allowed'],
+  'From a node to the published port of `db`, through the userspace proxy': ['allowed'],
+  'From one replica of `vault` to another': ['allowed'],
+  'From `api` to `web`, whose replies are not limited by `to`': ['allowed'],
+  'From a standalone container to `db`': ['refused'],
+  'From the node of `db` to its task address': ['refused'],
+  'From the other node to the task address of `db`': ['refused'],
 }
 
 export function connect([namespace, address, port]: Connection): Promise<Socket> {
@@ -151,7 +174,7 @@ export class PolicySwarm implements AsyncDisposable {
     )
   }
 
-  /** Tries every connection of the page's tables. */
+  /** Tries every connection of `EXPECTED_RESULTS`. */
   async results(): Promise<Results> {
     const results: Record<string, readonly string[]> = {}
     for (const [row, connections] of Object.entries(this.#connections)) {

@@ -1,7 +1,7 @@
-/** Checks the tables of `docs/reference/network-policy.md` with real daemons on two hosts. */
+/** Checks the network rules of `docs/reference/policy.md` with real daemons on two hosts. */
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { scrape } from '../harness/metrics.ts'
-import { DOCUMENTED_POLICY, PolicySwarm, documentedResults } from '../harness/policy-swarm.ts'
+import { DOCUMENTED_POLICY, EXPECTED_RESULTS, PolicySwarm } from '../harness/policy-swarm.ts'
 
 const kernelTest = testRequiring('namespaces', 'nftables').serial
 
@@ -19,7 +19,7 @@ kernelTest('network rules allow, refuse and count connections as documented', as
 
   await site.apply(DOCUMENTED_POLICY)
   await site.untilTables(2)
-  t.deepEqual(await site.results(), documentedResults())
+  t.deepEqual(await site.results(), EXPECTED_RESULTS)
   t.is(await count(site, 'dropped', 'data', 'incoming'), 11)
   t.is(await count(site, 'dropped', 'web-egress', 'outgoing'), 6)
 

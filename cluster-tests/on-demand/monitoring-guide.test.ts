@@ -63,6 +63,9 @@ testRequiring(...PREREQUISITES, 'openssl', 'prometheus').serial(
     symlinkSync(join(ROOT, 'examples/monitoring'), join(cluster.home(LAPTOP), 'monitoring'))
 
     await cluster.follow('monitoring.md')
+    const autoscale = '--reserve-cpu 0.1 --label-add skein.autoscale=cpu:70%,min:2,max:10'
+    await cluster.perform(LAPTOP, `skein service update ${autoscale} hello`)
+    await cluster.perform(LAPTOP, 'skein explain hello')
     t.regex(cluster.outputs('skein status')[0] ?? '', /^Nodes: +3\/3 ready$/m)
     t.regex(cluster.outputs('skein stats')[0] ?? '', /^hello +3 /m)
     t.regex(cluster.outputs('skein explain')[0] ?? '', /autoscal/i)

@@ -10,12 +10,12 @@ import { api, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts
 import { TestHosts, runInside } from '../harness/hosts.ts'
 import {
   DOCUMENTED_POLICY,
+  EXPECTED_RESULTS,
   PRIVATE_PORT,
   PolicySwarm,
   addressIn,
   attempt,
   connect,
-  documentedResults,
   type Connection,
 } from '../harness/policy-swarm.ts'
 import { scrape } from '../harness/metrics.ts'
@@ -63,7 +63,7 @@ kernelTest('the results are the same over the mesh, and without a bridge filter'
   await site.untilAllAllowed(60_000)
   await site.apply(DOCUMENTED_POLICY)
   await site.untilTables(2)
-  t.deepEqual(await site.results(), documentedResults())
+  t.deepEqual(await site.results(), EXPECTED_RESULTS)
 })
 
 kernelTest('a new rule ends connections, and applies before a task starts', async (t) => {

@@ -1,4 +1,4 @@
-/** Follows the guide to signing images as a reader would. */
+/** Follows the whole guide to policies and signing as a reader would. */
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { GuideCluster, MACHINES } from '../guides/guide-cluster.ts'
 import { TestHosts } from '../harness/hosts.ts'
@@ -19,7 +19,7 @@ test('the commands of the signing guide work as typed', async (t) => {
   })
 
   await cluster.formSwarm()
-  await cluster.follow('sign-images.md')
+  await cluster.follow('policy-and-signing.md')
   const output = (command: string): string => cluster.outputs(command).join('')
   t.regex(output('trust verify'), /^nginx:alpine@sha256:\w+ is signed by the trust repository$/m)
   t.regex(output('--name unsigned'), /not signed in the trust repository.*\nrefused\n$/s)

@@ -1,4 +1,4 @@
-/** Checks the admission rules on a manager and a worker, including the table in their reference. */
+/** Checks the admission rules of docs/reference/policy.md on a manager and a worker. */
 import { existsSync, mkdirSync, readFileSync, readlinkSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import ava from 'ava'
@@ -154,14 +154,71 @@ test('a task from before the policy keeps restarting on its node, but cannot mov
   await dockerOk(manager, 'node', 'update', '--availability', 'active', 'n1')
 })
 
-const ROW = /^\| `([a-z-]+)`(?: \((\w+)\))? \| `(.+?)` \| `(.+?)` \| `(.+?)` \|$/gm
-const rows = [...readFileSync(join(ROOT, 'docs/reference/admission.md'), 'utf8').matchAll(ROW)]
+/** `allowed` and `refused` are arguments for both `service create` and `docker run`. */
+interface RuleCase {
+  readonly rule: string
+  readonly only?: 'services' | 'containers'
+  /** The rule's value in a policy file. */
+  readonly setting: string
+  readonly allowed: string
+  readonly refused: string
+}
 
-test('the table in the reference has every rule', (t) => {
-  t.is(new Set(rows.map(([, rule]) => rule)).size, 9)
+/** The image `app:1` runs as root, and only `app:signed` is signed. */
+const CASES: readonly RuleCase[] = [
+  { rule: 'signatures', setting: 'enforce', allowed: 'app:signed', refused: 'app:1' },
+  {
+    rule: 'registries',
+    setting: '{allow: [registry.example.com]}',
+    allowed: 'registry.example.com/app:1',
+    refused: 'registry.example.com.evil/app:1',
+  },
+  { rule: 'privileged', setting: 'enforce', allowed: 'app:1', refused: '--privileged app:1' },
+  { rule: 'devices', setting: 'enforce', allowed: 'app:1', refused: '--device /dev/zero app:1' },
+  {
+    rule: 'host-network',
+    setting: 'enforce',
+    allowed: '--network none app:1',
+    refused: '--network host app:1',
+  },
+  {
+    rule: 'capabilities',
+    setting: '{allow: [SYS_NICE]}',
+    allowed: '--cap-add SYS_NICE app:1',
+    refused: '--cap-add SYS_ADMIN app:1',
+  },
+  { rule: 'root-user', setting: 'enforce', allowed: '--user 1000 app:1', refused: 'app:1' },
+  {
+    rule: 'bind-mounts',
+    setting: '{allow: [/usr/share]}',
+    allowed: '--mount type=bind,src=/usr/share,dst=/data,readonly app:1',
+    refused: '--mount type=bind,src=/etc,dst=/data,readonly app:1',
+  },
+  {
+    rule: 'limits',
+    only: 'services',
+    setting: '{require: [memory]}',
+    allowed: '--limit-memory 64m app:1',
+    refused: 'app:1',
+  },
+  {
+    rule: 'limits',
+    only: 'containers',
+    setting: '{require: [memory]}',
+    allowed: '--memory 64m app:1',
+    refused: 'app:1',
+  },
+]
+
+test('every rule is in the table of the reference, and has a case', (t) => {
+  const page = readFileSync(join(ROOT, 'docs/reference/policy.md'), 'utf8')
+  const section = page.split(/^#+ /m).find((text) => text.startsWith('Admission rules')) ?? ''
+  const documented = section.match(/(?<=^\| `)[a-z-]+(?=` \|)/gm) ?? []
+  t.is(documented.length, 9)
+  t.deepEqual(new Set(documented), new Set(CASES.map(({ rule }) => rule)))
 })
 
-for (const [, rule = '', only, setting = '', allowed = '', refused = ''] of rows) {
+for (const { rule, only, setting, allowed, refused } of CASES) {
   test(`${rule} allows "${allowed}" and refuses "${refused}" for ${only ?? 'services and containers'}`, async (t) => {
     await prepare()
     if (rule === 'signatures') await signImage()

@@ -1,5 +1,5 @@
 # Discovers every node of a swarm and scrapes it through a manager. The name skein-manager must lead to a manager
-# that runs with --metrics-addr and --metrics-token-file. See docs/reference/metrics-endpoints.md.
+# that runs with --metrics-addr and --metrics-token-file. See docs/reference/monitoring.md.
 global:
   scrape_interval: 30s
   scrape_timeout: 20s

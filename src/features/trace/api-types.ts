@@ -1,4 +1,4 @@
-/** The records of `skein trace`, which `docs/reference/trace.md` describes. */
+/** The records of `skein trace`, which `docs/reference/monitoring.md` describes. */
 
 /** All present and future tasks of a service, or one task. */
 export type TraceTarget = { readonly serviceId: string } | { readonly taskId: string }
