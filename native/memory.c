@@ -1,4 +1,4 @@
-/* Keeps the daemon's resident memory small. See docs/internals/footprint.md. */
+/* Keeps the daemon's resident memory small. See docs/internals/architecture.md. */
 #define _GNU_SOURCE
 #include "native.h"
 #include <errno.h>

@@ -4,6 +4,9 @@
  * first loads the daemon's modules and runs a client command. Other functions are compiled on first
  * use, and take little heap until then.
  *
+ * A start-up snapshot would not help: even an empty one starts 5 ms later than Node's own, and
+ * takes 4 MiB more memory.
+ *
  * V8 accepts a cache only from the same binary with the same flags, so `executable.ts` runs this
  * script in a separate process: `node FLAGS code-cache.ts FILE`. FILE has a `CacheJob` in JSON.
  */

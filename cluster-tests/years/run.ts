@@ -1,4 +1,4 @@
-/** `npm run years` compresses five years at an unattended site. See `docs/internals/chaos.md`. */
+/** `npm run years` compresses five years at an unattended site. See docs/internals/testing.md. */
 import { spawnSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

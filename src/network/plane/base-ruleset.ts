@@ -52,7 +52,9 @@
  *
  * A packet for another node passes the base chains twice on each node, the second time inside
  * VXLAN. There are therefore as few of them as possible, and each rule starts with its cheapest
- * test. A test such as `mark != 0` only serves to skip the lookups that follow it.
+ * test. A test such as `mark != 0` only serves to skip the lookups that follow it. VXLAN packets
+ * are still tracked, because a host firewall that admits them with `ct state new` would drop
+ * untracked ones.
  */
 import { LOCAL_BRIDGE_PREFIX, type KernelNames } from '../../host/kernel-names.ts'
 import {

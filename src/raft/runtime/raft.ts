@@ -4,7 +4,7 @@
  * local view. Calls that wait accept `{ signal, timeoutMs }`.
  *
  * Calls fail with a `RaftError`, whose code says whether the call took effect (the full table is in
- * `docs/internals/raft.md`):
+ * the README):
  * - NOT_LEADER: no effect. Retry on `leader`.
  * - UNAVAILABLE: no effect, because a leadership transfer or restore is in progress. Retry.
  * - RESOURCE_EXHAUSTED: no effect, because too much is pending.

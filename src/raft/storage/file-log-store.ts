@@ -9,8 +9,8 @@
  *   files.
  * - After a failed write, the store rejects every call rather than guess (`failed-write`).
  *
- * This store has 3 to 6 times the write rate of LevelDB and a thirtieth of its p99 latency (see
- * "Storage" in `docs/internals/raft.md`). Only one process can open the log (`directory-lock.ts`).
+ * This store has 3 to 6 times the write rate of LevelDB and a thirtieth of its p99 latency.
+ * Only one process can open the log (`directory-lock.ts`).
  */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'

@@ -244,7 +244,7 @@ export function familiesPage(): string {
     '',
     'Each mutant below is a deliberate bug that is applied to the production source as it is loaded. The test next',
     'to it must then fail. `node scripts/raft-families.ts` checks this for all of them. For the mutants that the',
-    'simulator detects, see [raft-mutations.md](raft-mutations.md).',
+    'simulator detects, see [Raft](raft.md#testing).',
     '',
     '| family | mutant | test that fails |',
     '| --- | --- | --- |',

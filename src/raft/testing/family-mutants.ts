@@ -37,8 +37,10 @@ export const familyMutants: readonly Mutant[] = [
       },
     ],
   },
-  // The runtime cannot trigger the next two bugs (docs/internals/raft-mutations.md), but code that
-  // uses the core directly can.
+  // The runtime cannot trigger the next two bugs, but code that uses the core directly can. The
+  // first needs an append that leaves a divergent tail in place, but a new leader finds the last
+  // matching entry from exact hints. The second needs entries to be replaced and restored during
+  // one write, but that takes a rejection, which is sent only after all earlier writes.
   {
     name: 'commits-beyond-match',
     family: 'early-commit',

@@ -1,4 +1,4 @@
-/** Declares background work that follows the store. See docs/internals/loops.md. */
+/** Declares background work that follows the store. See docs/internals/architecture.md. */
 import type { BackoffRange } from '../../base/backoff.ts'
 import type { TableName } from '../tables.ts'
 import type { Change } from '../view.ts'
