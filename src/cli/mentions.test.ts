@@ -37,8 +37,6 @@ const EXCEPTIONS = new Set([
   ...LABELS.split(/,\s+/),
   // The command that CONTRIBUTING.md shows how to add.
   'census',
-  // An entry in a record of the public surface.
-  'node ls: column 2 is HOSTNAME',
   // Skein's SELinux module has the program's name.
   'to run containers',
   // A warning in which the command is the subject of the sentence.
