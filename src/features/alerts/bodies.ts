@@ -1,4 +1,4 @@
-/** The request that each type of webhook expects. docs/reference/alerts.md has examples. */
+/** The request that each type of webhook expects. See docs/reference/alerts.md. */
 import { wallTimeText } from '../../base/clock.ts'
 import type { WebhookSpec, WebhookType } from '../../store/tables/webhooks.ts'
 import { FITS, discordPayload, slackPayload, teamsPayload, type ChatText } from './chat-formats.ts'

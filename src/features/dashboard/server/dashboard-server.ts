@@ -1,6 +1,6 @@
 /**
  * The dashboard's web server, which runs in `skein ui` and in a daemon with `--ui-addr`. It is a
- * client of the API and nothing more. docs/reference/dashboard.md describes its routes.
+ * client of the API and nothing more. Its routes serve only its own pages, and may change.
  *
  * Invariants: `Host` and `Origin` are checked before anything else; only the page, its bundles and
  * signing in work without a session; every change goes through `Session.writer`.
