@@ -142,7 +142,11 @@ export interface LinkState {
   readonly duplicateAddresses?: readonly string[] | undefined
 }
 
-/** Whether this node's replica is receiving the leader's updates. */
+/**
+ * Whether this node's replica is receiving the leader's updates. The node sends nothing to find
+ * out, so a failed link shows only once a ping goes unanswered, which can take minutes on a
+ * metered link.
+ */
 export interface ReplicaFreshness {
   readonly isCurrent: boolean
   /** If it is not, the time since it last was. Undefined if that was before the daemon started. */
