@@ -78,7 +78,7 @@ function handwrittenPages(pattern: string): (readonly [page: string, markdown: s
 
 test('each part of the manual stays within its word budget', (t) => {
   const parts = Map.groupBy(handwrittenPages('**/*.md'), ([page]) => page.split('/')[0])
-  t.deepEqual(new Set(parts.keys()), new Set(Object.keys(WORD_BUDGETS)))
+  t.deepEqual([...parts.keys()].toSorted(), Object.keys(WORD_BUDGETS).toSorted())
   for (const [part, budget] of Object.entries(WORD_BUDGETS)) {
     const words = parts.get(part)?.flatMap(([, markdown]) => markdown.match(/\S+/g) ?? []) ?? []
     t.true(words.length <= budget, `docs/${part} has ${words.length} words, and may have ${budget}`)
