@@ -36,7 +36,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [container, install, daemons, long-slice, guests, platforms]
+        suite: [container, install, daemons, guests, platforms, long-slice]
     steps:
       - uses: actions/checkout@v6
         with:

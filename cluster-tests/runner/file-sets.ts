@@ -82,6 +82,15 @@ const LONG: FileSet = {
 /** The files that have started by then usually end within five minutes. */
 const SLICE_START_WINDOW_MS = 180_000
 
+/**
+ * The slice is a sample, so it gives way on a slow machine. `deadline` is the Unix time after which
+ * it starts no file, as `.ci/run` sets it.
+ */
+export function sliceWindowMs(deadline: string | undefined, nowMs: number): number {
+  if (deadline === undefined) return SLICE_START_WINDOW_MS
+  return Math.min(SLICE_START_WINDOW_MS, Number(deadline) * 1000 - nowMs)
+}
+
 /** A file that has started is never interrupted, so one of these would hold up CI. */
 export const TOO_LONG_FOR_SLICE: readonly string[] = named(
   // These can take more than four minutes.
@@ -131,7 +140,7 @@ export const FILE_SETS = {
   'long-slice': {
     ...LONG,
     files: () => shuffle(sliceFiles(), commitSeed()),
-    startWindowMs: SLICE_START_WINDOW_MS,
+    startWindowMs: sliceWindowMs(process.env['SKEIN_TEST_SLICE_DEADLINE'], Date.now()),
   },
   guests: withGuests(() => GUESTS, '--timeout=5m', ...WITHOUT_LONG),
   emulated: withGuests(() => EMULATED, '--timeout=5m'),

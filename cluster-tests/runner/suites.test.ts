@@ -3,7 +3,7 @@ import { globSync, readFileSync, readdirSync } from 'node:fs'
 import test from 'ava'
 import { parse } from 'yaml'
 import { shuffle } from './commit-order.ts'
-import { FILE_SETS, TOO_LONG_FOR_SLICE } from './file-sets.ts'
+import { FILE_SETS, TOO_LONG_FOR_SLICE, sliceWindowMs } from './file-sets.ts'
 import { CI_TESTS, ON_DEMAND_TESTS } from './suites.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 
@@ -35,6 +35,11 @@ test('each commit starts the long suite with its own files, and every file gets 
 test('the slice draws from every long file that is not listed as too long', (t) => {
   const files = [...FILE_SETS['long-slice'].files(), ...TOO_LONG_FOR_SLICE]
   t.deepEqual(files.toSorted(), FILE_SETS.long.files())
+})
+
+test('the slice starts files for three minutes, or until the deadline of the CI run', (t) => {
+  const windows = [undefined, '2000', '1060', '1000'].map((time) => sliceWindowMs(time, 1_000_000))
+  t.deepEqual(windows, [180_000, 180_000, 60_000, 0])
 })
 
 test('the testing page maps every source folder, and names every suite', (t) => {

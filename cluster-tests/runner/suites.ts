@@ -35,15 +35,9 @@ export const CI_TESTS: readonly ExtendedTest[] = [
   },
   {
     name: 'daemons',
-    minutes: 24,
+    minutes: 22,
     summary: 'daemons survive kills, partitions, full disks, upgrades and load',
     command: `${USE_EXECUTABLE} && ${RUN} daemons`,
-  },
-  {
-    name: 'long-slice',
-    minutes: 5,
-    summary: 'a part of the long suite passes; each commit chooses its own',
-    command: `${USE_EXECUTABLE} && ${RUN} long-slice`,
   },
   {
     name: 'guests',
@@ -56,6 +50,12 @@ export const CI_TESTS: readonly ExtendedTest[] = [
     minutes: 6,
     summary: 'the package works on Debian 13 with systemd, cgroup v2, AppArmor and IPVS',
     command: `${RUN} platforms`,
+  },
+  {
+    name: 'long-slice',
+    minutes: 5,
+    summary: 'a part of the long suite passes; each commit chooses its own',
+    command: `${USE_EXECUTABLE} && ${RUN} long-slice`,
   },
 ]
 

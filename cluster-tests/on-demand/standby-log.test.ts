@@ -89,7 +89,7 @@ for (const [role, subnet] of [
   ['primary', 216],
   ['standby', 218],
 ] as const) {
-  const title = `copies are logged until a ${role} of release 0.4.0 is upgraded (long)`
+  const title = `copies are logged until a ${role} of release 0.4.0 is upgraded`
   testUnless('need' in oldRelease ? oldRelease : missing)(title, async (t) => {
     if ('need' in oldRelease) return
     // The old release creates the swarm, so that the swarm has a format that it can read.

@@ -91,7 +91,7 @@ dataTest('a drain keeps the task running until every check has passed', async (t
 })
 
 dataTest(
-  'a worker fetches the image, and judges it, while the task is still running (long)',
+  'a worker fetches the image, and judges it, while the task is still running',
   async (t) => {
     await using swarm = new VolumeSwarm(229, [], 4)
     await swarm.start()
@@ -120,7 +120,7 @@ dataTest(
 const earlier = earlierRelease('0.3.0')
 
 testUnless('need' in earlier ? earlier : undefined).serial(
-  'the leader applies the policy for a destination that runs 0.3.0 (long)',
+  'the leader applies the policy for a destination that runs 0.3.0',
   async (t) => {
     await using swarm = new VolumeSwarm(
       229,
@@ -143,7 +143,7 @@ testUnless('need' in earlier ? earlier : undefined).serial(
 const previous = earlierRelease('0.4.0')
 
 testUnless('need' in previous ? previous : undefined).serial(
-  'system df reports a node that runs 0.4.0 (long)',
+  'system df reports a node that runs 0.4.0',
   async (t) => {
     const settings = 'need' in previous ? [] : [{ program: previous }, { program: previous }]
     await using swarm = new VolumeSwarm(229, settings)

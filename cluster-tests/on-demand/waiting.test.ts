@@ -160,7 +160,7 @@ containerTest('doctor checks the selected daemon, and knows its ports', async (t
   t.true(stdout.includes(`data directory: ${node.dataDirectory}`))
 })
 
-containerTest('status and ps explain an early exit and a wrong target port (long)', async (t) => {
+containerTest('status and ps explain an early exit and a wrong target port', async (t) => {
   await create('exits', '--detach --restart-delay 10m', 'true')
   const healthy = '--health-cmd true --health-interval 1s --stop-grace-period 0s'
   await create('deaf', `--detach ${healthy} --publish 18227:3000`, 'exec sleep 1000')
