@@ -8,10 +8,16 @@ import { SLOT_PAGE, buildSlotPage } from './slot-page.ts'
 
 const USAGE = `Usage: npm run docs
 
-Generates docs/reference/cli.md and docs/reference/daemon.md from the output of --help, and the
-tables in docs/reference/host-requirements.md from src/host/requirements/. Generates
-docs/reference/api.md and docs/reference/openapi.json from the route declarations, and
-${SLOT_PAGE} from the planner.
+Generates these files in docs/reference/:
+
+  cli.md, daemon.md      from the output of --help
+  api.md, openapi.json   from the route declarations
+  labels.md              from the tables behind "skein help labels"
+  problems.md            from the comments on the problem kinds
+  limits.md              from the constants whose comments have a @limit tag
+  metrics.md             from the collectors
+  host-requirements.md   from src/host/requirements/
+  slot-decisions.md      from the planner
 
   -h, --help  Show this help
 `

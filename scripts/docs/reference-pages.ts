@@ -1,17 +1,19 @@
-/** Builds the reference pages that are generated, from `--help` and the host's requirements. */
-import { readFileSync } from 'node:fs'
+/** Builds the reference pages that are generated, from `--help` and from declarations. */
 import { resolve } from 'node:path'
 import { ACTION_FLAGS } from '../../src/cli/flags/daemon-actions.ts'
 import { CliSession } from './cli-session.ts'
-import { withRequirementTables } from './requirement-tables.ts'
+import { buildLabelsPage } from './labels-page.ts'
+import { buildLimitsPage } from './limits-page.ts'
+import { code, codeBlock, joinBlocks, notice, table } from './markdown.ts'
+import { buildMetricsPage } from './metrics-page.ts'
+import { buildProblemsPage } from './problems-page.ts'
+import { buildRequirementsPage } from './requirements-page.ts'
 
 export const ROOT = resolve(import.meta.dirname, '../..')
 
-const NOTICE = '<!-- Generated from `--help` by `npm run docs`. Do not edit. -->'
+const NOTICE = notice('`--help`')
 
 const DAEMON = 'skein daemon'
-
-const REQUIREMENTS = 'docs/reference/host-requirements.md'
 
 /** The text of each page, keyed by its path in the repository. */
 export async function buildReferencePages(): Promise<Map<string, string>> {
@@ -22,7 +24,11 @@ export async function buildReferencePages(): Promise<Map<string, string>> {
   return new Map([
     ['docs/reference/cli.md', buildCliPage(help)],
     ['docs/reference/daemon.md', buildDaemonPage(daemonHelp)],
-    [REQUIREMENTS, withRequirementTables(readFileSync(resolve(ROOT, REQUIREMENTS), 'utf8'))],
+    ['docs/reference/labels.md', buildLabelsPage()],
+    ['docs/reference/problems.md', buildProblemsPage(ROOT)],
+    ['docs/reference/limits.md', buildLimitsPage(ROOT)],
+    ['docs/reference/metrics.md', await buildMetricsPage(ROOT)],
+    ['docs/reference/host-requirements.md', buildRequirementsPage()],
   ])
 }
 
@@ -49,9 +55,7 @@ function buildDaemonPage(page: string): string {
   const flags = page.match(/(?<=^(?: {2}-\w, | {6}))--[\w-]+/gm) ?? []
   const rows = flags
     .filter((flag) => !ACTION_FLAGS.some(({ name }) => flag === `--${name}`))
-    .map(
-      (flag) => `| \`${flag}\` | \`SKEIN_${flag.slice(2).toUpperCase().replaceAll('-', '_')}\` |`,
-    )
+    .map((flag) => [code(flag), code(`SKEIN_${flag.slice(2).toUpperCase().replaceAll('-', '_')}`)])
   return joinBlocks([
     '# Daemon reference',
     NOTICE,
@@ -61,14 +65,6 @@ function buildDaemonPage(page: string): string {
     'You can also set these options with environment variables. A flag takes precedence over its\n' +
       'variable, and an empty variable is ignored. For an option that can be repeated, separate the\n' +
       'values with commas.',
-    ['| Option | Variable |', '|---|---|', ...rows].join('\n'),
+    table(['Option', 'Variable'], rows),
   ])
-}
-
-function codeBlock(text: string): string {
-  return `\`\`\`text\n${text.trimEnd()}\n\`\`\``
-}
-
-function joinBlocks(blocks: readonly string[]): string {
-  return `${blocks.join('\n\n')}\n`
 }

@@ -5,7 +5,7 @@
 import { closeSync, openSync, readSync } from 'node:fs'
 import { invalidArgument, type SwarmError } from './errors.ts'
 
-/** The limit for a key, a password or a certificate chain. All public authorities take 250 KB. */
+/** All public authorities take 250 KB. @limit access Key, password or certificate chain. */
 export const CREDENTIAL_BYTES_MAX = 1024 * 1024
 
 /** Reads until the source ends, or has yielded more than `maxBytes`. */

@@ -8,7 +8,7 @@
 import type { Clock } from './clock.ts'
 import { Listeners } from './listeners.ts'
 
-/** Matches the size of dockerd's event history. */
+/** @limit logs Past Docker events, as in dockerd. They are lost when the daemon restarts. */
 export const HISTORY_SIZE = 256
 
 export type EventAttributes = Readonly<Record<string, string>>

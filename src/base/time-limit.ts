@@ -5,7 +5,10 @@
 import { Script } from 'node:vm'
 import { hasErrno, invalidArgument } from './errors.ts'
 
-/** Ordinary input takes milliseconds, even on a small board. */
+/**
+ * Ordinary input takes milliseconds, even on a small board.
+ * @limit access Time to evaluate a name filter, a Dockerfile or a service's templates.
+ */
 const TIMEOUT_MS = 2_000
 /**
  * A thread that got less than this share of the limit as CPU time was held up by other programs. It

@@ -46,6 +46,7 @@ export interface Source {
 /**
  * Maximum number of values, counting every expansion of an alias. A few lines of nested aliases can
  * expand to billions.
+ * @limit deployments Values in a Compose file, after expanding YAML aliases.
  */
 const VALUES_MAX = 200_000
 const TOO_MANY_VALUES =

@@ -7,7 +7,7 @@ import { fileError } from './errors.ts'
 
 export { decodeSource }
 
-/** Maximum file size. Anything larger cannot be a stack file. */
+/** @limit deployments Compose file or env file. */
 const FILE_BYTES_MAX = 16 * 1024 * 1024
 
 /**

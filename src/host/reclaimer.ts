@@ -1,7 +1,7 @@
 /**
- * The owner of the data directory's disk space (docs/reference/limits.md#disk-space). Components
- * register the data that they can do without. It is deleted in one fixed order, and only until
- * there is enough space, either for a caller or to bring the disk back under `USED_FRACTION_MAX`.
+ * The owner of the data directory's disk space. Components register the data that they can do
+ * without. It is deleted in one fixed order, and only until there is enough space, either for a
+ * caller or to bring the disk back under `USED_FRACTION_MAX`.
  *
  * Other programs can keep the disk above that share forever. Unless something needs the room, a
  * source therefore keeps whatever would soon be fetched or built again.

@@ -8,7 +8,7 @@ import { invalidArgument, SwarmError } from '../base/errors.ts'
 import { readAsGo } from './go-json.ts'
 import { RESERVED_KEY_RULE, findReservedKey } from '../base/reserved-key.ts'
 
-/** Maximum length of the parameter. A longer one is rejected with INVALID_ARGUMENT. */
+/** @limit access Filters of an API request. */
 const FILTERS_CHARACTERS_MAX = 64 * 1024
 
 /** The parsed parameter: values by key. */

@@ -14,6 +14,7 @@ import type { Caller } from './callers.ts'
 /**
  * Maximum size of a JSON body; larger bodies are rejected with INVALID_ARGUMENT. For comparison, a
  * transaction is at most 1.5 MiB.
+ * @limit access JSON body of an API request.
  */
 const JSON_BODY_BYTES_MAX = 4 * 1024 * 1024
 
@@ -21,6 +22,7 @@ const JSON_BODY_BYTES_MAX = 4 * 1024 * 1024
  * Maximum number of values in a JSON body; bodies with more are rejected with INVALID_ARGUMENT.
  * This limits CPU time, whereas the size limit only protects memory. Large stacks have a few
  * hundred values per service.
+ * @limit access Values in an API request.
  */
 export const JSON_VALUES_MAX = 20_000
 

@@ -11,7 +11,7 @@ import { SwarmError, hasErrno } from '../base/errors.ts'
 /** Owner and group may connect. */
 const SOCKET_UMASK = 0o117
 
-/** Maximum socket path length on Linux (`sun_path`, without the terminating NUL). */
+/** @limit access Path of the API socket. This is the limit of `sun_path` on Linux. */
 const SOCKET_PATH_BYTES_MAX = 107
 
 /** @throws INVALID_ARGUMENT */

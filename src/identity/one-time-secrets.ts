@@ -16,6 +16,7 @@ import type { JoinRole } from './join-token.ts'
  * Maximum number of one-time secrets in a cluster. A join challenge may carry a 34-byte proof for
  * each of them. When the list is full, the oldest used secret is evicted; if all secrets are
  * unused, creating another one fails.
+ * @limit nodes Unused one-time join tokens.
  */
 export const ONE_TIME_TOKENS_MAX = 256
 

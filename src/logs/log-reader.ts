@@ -23,12 +23,11 @@ import { pause } from '../base/deadline.ts'
  * Number of logs that are read concurrently, apart from the followed ones. Each holds files open or
  * buffers a stream. Tasks take turns in creation order, so the result is in order of time unless
  * more than this many ran concurrently.
+ * @limit logs Logs that are merged by time. Further ones are read as earlier ones end.
  */
 const MERGED_LOGS_MAX = 128
 
-/**
- * Maximum number of tasks that one reader can follow. Exceeding it fails with RESOURCE_EXHAUSTED.
- */
+/** @limit logs Tasks that one `logs --follow` can follow. */
 export const FOLLOWED_LOGS_MAX = 256
 
 /** Delay before retrying a log that could not be followed. */

@@ -6,10 +6,7 @@ import type { Duplex } from '../mesh/interfaces.ts'
 import { encodeFrame } from '../mesh/streams/frames.ts'
 import { encodeLines, type LogRequest } from './log-protocol.ts'
 
-/**
- * Maximum number of logs served concurrently, since each holds files open. Further requests fail
- * with RESOURCE_EXHAUSTED.
- */
+/** Each holds files open. @limit logs Concurrent log streams from a node to others. */
 export const SERVED_LOGS_MAX = 256
 
 /** The source of this node's logs. */

@@ -2,9 +2,9 @@
  * A collector reads one area of the node once per scrape, and derives its metrics from that
  * reading. No sample is kept between scrapes, so a series disappears together with its object.
  *
- * To add a metric, add an entry to the collector of its area and a row to
- * `docs/reference/metrics.md`. Label values must be names of existing objects or come from a fixed
- * list.
+ * To add a metric, add an entry to the collector of its area, and run `npm run docs`. A metric's
+ * signature is its name and its labels, as in `skein_problems{kind}`. Label values must be names of
+ * existing objects or come from a fixed list. A collector's comment introduces it in the reference.
  */
 
 export type Labels = Readonly<Record<string, string>>
@@ -29,6 +29,7 @@ export interface MetricDescription {
 type Select<T> = (reading: T) => number | undefined | readonly Sample[]
 
 export interface Metric<T> extends MetricDescription {
+  readonly labelNames: readonly string[]
   readonly select: Select<T>
 }
 
@@ -38,7 +39,7 @@ export interface MetricFamily extends MetricDescription {
 
 export interface Collector<Sources> {
   readonly name: string
-  readonly metrics: readonly MetricDescription[]
+  readonly metrics: readonly Omit<Metric<never>, 'select'>[]
   /**
    * Returns a function that takes a reading and yields the metrics that have samples. Each is
    * derived only when it is needed, so that its samples are garbage by the next collection.
@@ -78,27 +79,28 @@ export function cachingCollector<T, Sources>(
   }
 }
 
-function toFamily<T>({ select, ...description }: Metric<T>, reading: T): MetricFamily {
+function toFamily<T>({ name, type, help, select }: Metric<T>, reading: T): MetricFamily {
   const selected = select(reading)
   const samples = typeof selected === 'object' ? selected : [sample({}, selected)]
-  return { ...description, values: samples.every(hasValue) ? samples : samples.filter(hasValue) }
+  return { name, type, help, values: samples.every(hasValue) ? samples : samples.filter(hasValue) }
 }
 
 function hasValue({ value }: Sample): boolean {
   return value !== undefined
 }
 
-export function counter<T>(name: string, help: string, select: Select<T>): Metric<T> {
-  return { name, type: 'counter', help, select }
+export function counter<T>(signature: string, help: string, select: Select<T>): Metric<T> {
+  return { ...gauge(signature, help, select), type: 'counter' }
 }
 
-export function gauge<T>(name: string, help: string, select: Select<T>): Metric<T> {
-  return { name, type: 'gauge', help, select }
+export function gauge<T>(signature: string, help: string, select: Select<T>): Metric<T> {
+  const [name = '', ...labelNames] = signature.match(/\w+/g) ?? []
+  return { name, labelNames, type: 'gauge', help, select }
 }
 
 /** A metric that is always 1 and carries its information in labels. */
-export function info<T>(name: string, help: string, labels: (reading: T) => Labels): Metric<T> {
-  return gauge(name, help, (reading) => [sample(labels(reading), 1)])
+export function info<T>(signature: string, help: string, labels: (of: T) => Labels): Metric<T> {
+  return gauge(signature, help, (reading) => [sample(labels(reading), 1)])
 }
 
 export function sample(labels: Labels, value: number | undefined): Sample {

@@ -8,6 +8,7 @@ import type { HostSettings } from './host-settings.ts'
 /**
  * How long a half-closed connection may be silent. The limit frees the entries of peers that have
  * vanished. When its table is full, the kernel may also evict them earlier.
+ * @limit networks Silence on a half-closed TCP connection. The userspace balancer has no limit.
  */
 export const HALF_CLOSED_TIMEOUT_S = 3_600
 

@@ -15,7 +15,7 @@ type Finding = readonly [path: Path, message: string]
 
 /** The method, path and query that accompany each spec. */
 const STEP_OVERHEAD_BYTES = 256
-/** The number of virtual addresses in a network's default subnet. */
+/** @limit networks Services on a network with the default subnet. Each has a virtual address. */
 const SERVICES_MAX = 253
 
 const FILE_ADVICE = 'put the data into a config, a secret or a mounted file'

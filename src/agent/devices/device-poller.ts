@@ -17,7 +17,10 @@ const POLL_MS = 1_000
  */
 export const MISSING_AFTER_MS = 5_000
 
-/** Maximum number of listed paths. They then fill at most half of a node's report. */
+/**
+ * Maximum number of listed paths. They then fill at most half of a node's report.
+ * @limit nodes Device paths that a node reports. Further devices count as missing.
+ */
 const LISTED_MAX = 128
 
 const TOPIC = 'devices'

@@ -23,7 +23,10 @@ import { formatListenCondition } from '../../runtime/health/readiness.ts'
 import type { ListenCondition, Readiness, ServedPort } from '../../runtime/health/readiness.ts'
 import type { ClockAndLog } from '../../base/components.ts'
 
-/** Maximum number of concurrent health checks on a node. Each uses one or two processes. */
+/**
+ * Maximum number of concurrent health checks on a node. Each uses one or two processes.
+ * @limit nodes Health checks that run at a time. Further ones wait.
+ */
 export const CONCURRENT_CHECKS_MAX = 16
 
 /** How long a task may take to start listening. After that, it counts as running anyway. */

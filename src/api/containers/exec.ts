@@ -29,7 +29,10 @@ import { containerEvent, execAction } from '../../containers/local-events.ts'
 
 export type ExecJson = ReturnType<ExecSessions['inspect']>
 
-/** Maximum number of sessions kept. Beyond that, the oldest one that is not running is dropped. */
+/**
+ * Maximum number of sessions kept. Beyond that, the oldest one that is not running is dropped.
+ * @limit nodes Running exec processes through one node.
+ */
 const SESSIONS_MAX = 1_000
 const ID_BYTES = 32
 

@@ -1,5 +1,5 @@
-/** The number of requests that one dry run or validation can hold. */
+/** @limit deployments Requests in one deployment or dry run. */
 export const STEPS_MAX = 5000
 
-/** The total size of those requests, which hold all secrets and configs of a stack. */
+/** @limit deployments Specs, secrets and configs in one deployment or dry run, in base64. */
 export const STEPS_BYTES_MAX = 64 * 1024 * 1024

@@ -7,7 +7,7 @@ import { stripTypeScriptTypes } from 'node:module'
 import { join } from 'node:path'
 import { parse, type AnyNode, type Identifier } from 'acorn'
 import test from 'ava'
-import { PROBLEM_KINDS } from './problem.ts'
+import { PROBLEM_KINDS } from './problem-kinds.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 

@@ -1,61 +1,6 @@
 /** The problems that a swarm can have. `skein status`, alerts and metrics all use this list. */
 import type { StoreView } from '../../store/view.ts'
 
-/** The core's kinds. Kinds are part of the API, alerts and metric labels, so they never change. */
-export const PROBLEM_KINDS = [
-  'node-error',
-  'quorum-lost',
-  'quorum-at-risk',
-  'no-leader',
-  'no-manager-candidate',
-  'manager-replaced',
-  'site-offline',
-  'site-unconfirmed',
-  'clock-skew',
-  'clock-behind',
-  'node-down',
-  'node-cloned',
-  'node-unconfirmed',
-  'node-refuses-tasks',
-  'node-unavailable',
-  'node-limited',
-  'node-degraded',
-  'loop-failing',
-  'disk-nearly-full',
-  'tpm-unlock-failing',
-  'identity-invalid',
-  'last-image-copy',
-  'volume-missing',
-  'volume-moved',
-  'volume-diverged',
-  'volume-split',
-  'volume-off-site',
-  'volume-move-stuck',
-  'volume-copy-failing',
-  'standby-missing',
-  'standby-unready',
-  'standby-copy-failing',
-  'standby-data-kept',
-  'standby-data-removed',
-  'standby-rollback',
-  'standby-copy-old',
-  'task-held',
-  'service-held',
-  'rollout-failed',
-  'update-outstanding',
-  'canary-blocked',
-  'job-failed',
-  'crash-loop',
-  'replicas-missing',
-  'task-problem',
-  'port-unserved',
-  'rebalance-paused',
-  'schedule-blocked',
-  'check-failing',
-] as const
-
-export type ProblemKind = (typeof PROBLEM_KINDS)[number]
-
 /** The kind of problem that reports a past event. It lasts only until its alert has begun. */
 export const UNCLEAN_RESTART = 'unclean-restart'
 
@@ -133,6 +78,7 @@ export type FindProblems = (store: StoreView, nowMs: number) => readonly Problem
 
 /** The problems that an optional feature finds in the store. */
 export interface ProblemCheck {
+  /** Each needs a comment like those in `problem-kinds.ts`. */
   readonly kinds: readonly string[]
   /** Lists them before the problems of services, which they may explain, instead of last. */
   readonly isCause?: true

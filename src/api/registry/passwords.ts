@@ -17,9 +17,7 @@ import { SerialQueue } from '../../base/serial-queue.ts'
 
 const FILE_NAME = 'registry-passwords.json'
 const VERSION = 1
-/**
- * Maximum number of users. It is ample for one machine, and limits what a faulty script can create.
- */
+/** This bounds what a faulty script can create. @limit images Users of a node's registry. */
 const USERS_MAX = 1000
 const USER_PATTERN = /^[\w][\w.@-]{0,63}$/
 

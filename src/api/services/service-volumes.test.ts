@@ -138,5 +138,6 @@ test('a member that cannot read its swarm refuses to prune volumes', async (t) =
 
 test('the reference lists exactly the labels that Skein supports', (t) => {
   const page = readFileSync(new URL('../../../docs/reference/labels.md', import.meta.url), 'utf8')
-  t.deepEqual(page.match(/(?<=^\| `)skein\.[^`]+/gm), [...SERVICE_LABELS.keys()].toSorted())
+  const listed = page.match(/(?<=^\| `)skein\.[^`]+(?=` \| service \|)/gm)
+  t.deepEqual(listed?.toSorted(), [...SERVICE_LABELS.keys()].toSorted())
 })

@@ -1,6 +1,9 @@
 /** The bodies of the routes under `/skein/stacks`. The dashboard imports them. */
 
-/** Maximum size of the file, and separately of all variables together, in UTF-8. */
+/**
+ * Maximum size of the file, and separately of all variables together, in UTF-8.
+ * @limit deployments Stack file that is uploaded to the API or the dashboard.
+ */
 export const STACK_BYTES_MAX = 512 * 1024
 
 /** The name of the posted file in messages, as in `stack.yml:12: services.web: …`. */

@@ -10,9 +10,9 @@ import { RELABEL_LABEL } from '../../store/specs/relabel-options.ts'
 import { LABEL_GROUPS } from '../../store/specs/service-labels.ts'
 import { indentedText } from './help.ts'
 
-type Group = keyof typeof LABEL_GROUPS
+export type Group = keyof typeof LABEL_GROUPS
 
-const QUESTIONS: Readonly<Record<Group, string>> = {
+export const QUESTIONS: Readonly<Record<Group, string>> = {
   data: 'How do I keep my data when a node is lost?',
   outages: 'What happens when a node fails or is cut off?',
   sites: 'How do I run several sites, or save traffic on a costly link?',
@@ -24,8 +24,10 @@ const QUESTIONS: Readonly<Record<Group, string>> = {
   isolation: 'How do I isolate tasks, and let them prove who they are?',
 }
 
-/** The labels of objects other than services: where each is set, and its effect. */
-const OTHER_LABELS: Partial<Record<Group, readonly (readonly [string, string, string])[]>> = {
+type OtherLabel = readonly [label: string, object: string, effect: string]
+
+/** The labels of objects other than services. */
+export const OTHER_LABELS: Partial<Record<Group, readonly OtherLabel[]>> = {
   outages: [
     [
       `${CHECK_ADDRESSES_LABEL}=IP,IP`,

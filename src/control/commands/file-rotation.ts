@@ -25,7 +25,10 @@ import { updateFields } from './canary-commands.ts'
 /** Maximum number of old versions that one rotation removes. The next one removes more. */
 const REMOVALS_MAX = 50
 
-/** Maximum number of secrets and configs in one rotation, which must fit in one transaction. */
+/**
+ * Maximum number of secrets and configs in one rotation, which must fit in one transaction.
+ * @limit services Secrets and configs in one rotation.
+ */
 const FILES_MAX = 32
 
 /** A secret or config, by the name that its versions share. */

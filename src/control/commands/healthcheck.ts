@@ -9,13 +9,13 @@ import type { HealthcheckSpec } from '../../store/specs/spec.ts'
 /** 1 ms in nanoseconds, the shortest non-zero duration that Docker accepts. */
 const HEALTH_DURATION_NS_MIN = 1_000_000
 
-/** Two weeks in nanoseconds, well within the range of a millisecond timer. */
+/** It must fit in a millisecond timer. @limit services Interval or timeout of a health check. */
 const HEALTH_DURATION_NS_MAX = 14 * 24 * 3600 * 1e9
 
-/** Maximum value of `Retries`. */
+/** @limit services Retries of a health check. */
 const HEALTH_RETRIES_MAX = 10_000
 
-/** Maximum total length of the test command, in UTF-16 code units. Every task carries a copy. */
+/** @limit services Command of a health check. Every task carries a copy. */
 const HEALTH_TEST_LENGTH_MAX = 32 * 1024
 
 const DURATIONS = ['Interval', 'Timeout', 'StartPeriod', 'StartInterval'] as const

@@ -34,7 +34,9 @@ interface NewFile {
 
 /** The user-facing noun and the exclusive size limit for each table. */
 export const FILE_KINDS = {
+  /** @limit services Secret. It must be smaller than this. */
   secrets: { noun: 'secret', maxBytes: 500 * 1024 },
+  /** @limit services Config. It must be smaller than this. */
   configs: { noun: 'config', maxBytes: 1_000 * 1024 },
 } as const
 

@@ -9,7 +9,7 @@ import { CANARY_LABEL } from '../../store/specs/canary-labels.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 
-/** Maximum length of a constraint, in characters. */
+/** @limit services Placement constraint. */
 const CONSTRAINT_LENGTH_MAX = 1024
 
 const KEY = /^[a-z_][a-z0-9\-_.]+$/i

@@ -12,7 +12,7 @@ import type { TableName, Tables } from '../../store/tables.ts'
 import { secretsWithoutKeys, type Task } from '../../store/tables/tasks.ts'
 import { TRANSACTION_BYTES_MAX, type Action } from '../../store/transactions/transaction.ts'
 
-/** Maximum encoded size of a service, node, network or swarm spec: 500 KB. */
+/** @limit services Spec of a service, network, node or swarm. Every node stores a copy. */
 export const SPEC_BYTES_MAX = 500_000
 
 /**

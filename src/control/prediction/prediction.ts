@@ -11,7 +11,7 @@ import { ForkedStore, imageOf } from './forked-store.ts'
 import { Simulation, type Components } from './simulation.ts'
 import { compareService, type ServiceChanges } from './task-changes.ts'
 
-/** How long a prediction may compute. After that, it reports the changes that it has found. */
+/** @limit deployments Simulation time of a dry run. It then lists the changes found so far. */
 export const PREDICTION_LIMIT_MS = 20_000
 
 interface Options {

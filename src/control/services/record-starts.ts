@@ -33,7 +33,10 @@ import {
   withCurrentLocation,
 } from '../volumes/volume-records.ts'
 
-/** Maximum number of records (500 bytes each) kept for removed services. The oldest go first. */
+/**
+ * Maximum number of records (500 bytes each) kept for removed services. The oldest go first.
+ * @limit volumes Replicas of removed services whose volumes the swarm remembers.
+ */
 export const RELEASED_RECORDS_MAX = 1_000
 
 /** Where a slot runs now, and the versions that its node has reported. */

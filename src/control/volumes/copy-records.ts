@@ -14,7 +14,10 @@ import type { Change, StoreView } from '../../store/view.ts'
 import { storeOf, type SiteView } from '../model/site-slots.ts'
 import { storable } from './older-formats.ts'
 
-/** Maximum number of nodes with copies that a slot remembers. The oldest is forgotten first. */
+/**
+ * Maximum number of nodes with copies that a slot remembers. The oldest is forgotten first.
+ * @limit volumes Nodes on which the swarm remembers a replica's copies.
+ */
 const COPY_NODES_MAX = 4
 
 /** Maximum length of a slot's lists of renamed volumes and occupied nodes. */

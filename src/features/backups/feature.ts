@@ -84,7 +84,20 @@ async function deleteCaches(directory: string): Promise<boolean> {
 
 function problemCheck(schedule: () => BackupSchedule | undefined, clock?: Clock): ProblemCheck {
   return {
-    kinds: ['backup-failing', 'backup-overdue', 'backup-damaged', 'backup-unchecked'],
+    kinds: [
+      // A scheduled backup of volumes or of the swarm's state has failed. → Fix the cause. The
+      // backup is retried automatically.
+      'backup-failing',
+      // A scheduled backup is late, or is due while its node is down. → Bring the node back, or
+      // check its clock and its log.
+      'backup-overdue',
+      // A check has found missing or corrupt data in a backup repository. → Repair the repository,
+      // or switch to a new one.
+      'backup-damaged',
+      // A repository's check keeps failing, or has run out of time. → Fix the cause. The check is
+      // retried automatically.
+      'backup-unchecked',
+    ],
     async load(replica) {
       if (replica.list('backups').length === 0) return () => []
       const { backupProblems } = await import('./problems.ts')

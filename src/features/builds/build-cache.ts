@@ -25,6 +25,7 @@ import { removeTree } from '../../host/files/tree-removal.ts'
 
 /** A cache with another version is discarded. Raise this when cached layers may be wrong. */
 const CACHE_VERSION = 2
+/** @limit images Build cache of a node. It is smaller on a disk with little free space. */
 const CACHE_BYTES_MAX = 10 * 1024 ** 3
 /** The share of the space for replaceable data that the cache may take. */
 const CACHE_FRACTION_MAX = 1 / 4

@@ -22,8 +22,9 @@ import { withTimeLimit } from '../../base/time-limit.ts'
 import type { DiskSpace } from '../../host/reclaimer.ts'
 import type { Exclusion } from './dockerfile/step-files.ts'
 
-/** Maximum size of a context's tar, after decompression. */
+/** @limit images Build context, uncompressed. */
 export const CONTEXT_BYTES_MAX = 4 * 1024 ** 3
+/** @limit images Dockerfile that a node builds. */
 const TEXT_FILE_BYTES_MAX = 1024 ** 2
 /** A directory takes 512 bytes in a tar, but a block of 4 KiB on disk. */
 const EXPANSION_MAX = 8

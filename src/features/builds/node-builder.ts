@@ -34,7 +34,7 @@ import { listDirectory } from '../../base/json-file.ts'
 import { withTimeLimit } from '../../base/time-limit.ts'
 import type { Reclaimer } from '../../host/reclaimer.ts'
 
-/** Maximum number of builds that are running, waiting or receiving their context. */
+/** @limit images Builds on one node that are running, waiting or receiving their context. */
 const BUILDS_MAX = 32
 
 interface BuilderComponents extends ClockAndLog, CleanUpComponents, ImageSources {

@@ -1,4 +1,16 @@
-/** Exports and imports the images of bundles, records the applied ones, and follows channels. */
+/**
+ * Exports and imports the images of bundles, records the applied ones, and follows channels.
+ *
+ * See docs/internals/features.md#bundles.
+ *
+ * Known weaknesses:
+ * - A channel's stack is loaded in the daemon's process, without the limits for posted stacks. Only
+ *   verified bundles get that far.
+ * - A version is postponed, instead of failing, if its task fails for any reason on a node whose
+ *   disk is nearly full.
+ * - Only the importing manager has the platforms that no node has fetched yet.
+ * - A power cut while a split bundle replaces another can mix their parts. Readers refuse that.
+ */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Duplex } from 'node:stream'
@@ -24,7 +36,14 @@ export const bundles: Feature<PackComponents & ChannelComponents> = {
     },
   ],
   problems: {
-    kinds: ['channel-behind', 'channel-unreachable'],
+    kinds: [
+      // The channel's newest version has failed, was refused or postponed, or is taking too long. →
+      // Run `skein bundle status STACK`.
+      'channel-behind',
+      // The channel could not be read for the time of `--alert-after`. → Fix the uplink, the server
+      // or the credentials.
+      'channel-unreachable',
+    ],
     load: async (store) =>
       store.list('channels').length > 0
         ? (await import('./channel/problems.ts')).channelProblems

@@ -18,7 +18,7 @@ import { ROLES, hashCredential, newCredential } from './credentials.ts'
 const FILE_NAME = 'ui-tokens.json'
 const VERSION = 1
 
-/** Further tokens are refused. This also bounds the number of sessions. */
+/** @limit access Dashboard tokens. This also bounds the number of sessions. */
 export const TOKENS_MAX = 100
 
 const NAME = /^\w[\w.@-]{0,47}$/

@@ -1,4 +1,18 @@
-/** Records the deployments of stacks, and carries them out on the leader. */
+/**
+ * Records the deployments of stacks, and carries them out on the leader.
+ *
+ * A deployment therefore survives its client. The steps themselves are in `stack/`.
+ *
+ * A new leader plans again, and skips the services that are on record. A step that was taken but
+ * not saved is repeated under the same request ID, so a change of leader never runs a job twice.
+ * Timeouts start again. The request and the rollback point are sealed, but the output is not, so it
+ * must not include a task's logs.
+ *
+ * Known weaknesses:
+ * - A deployment that changes nothing still writes its record.
+ * - The plan that a client shows is not binding, because another deployment may run first.
+ * - A stack whose specs take more than 1 MiB after compression cannot be rolled back.
+ */
 import type { Duplex } from 'node:stream'
 import type { BaseComponents } from '../../base/components.ts'
 import type { Feature } from '../../daemon/feature.ts'
@@ -26,7 +40,11 @@ export const deployments: Feature = {
     },
   ],
   problems: {
-    kinds: ['deployment-incomplete'],
+    kinds: [
+      // A stack's deployment is unfinished, has failed, or was cancelled halfway. → Run `skein
+      // stack attach STACK` to see why, and then deploy again or roll back.
+      'deployment-incomplete',
+    ],
     load: async (store) =>
       isUsed(store) ? (await import('./problems.ts')).deploymentProblems : () => [],
   },

@@ -5,7 +5,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 
-/** The number of finished deployments that are kept for each stack. */
+/** @limit deployments Finished deployments that are kept for each stack. */
 const HISTORY_MAX = 10
 
 /** The number of stacks without services whose history is kept. */

@@ -17,7 +17,7 @@ import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { historyOf, lastStarted, queueOf } from './history.ts'
 
-/** The number of deployments that can be running or waiting for one stack. */
+/** @limit deployments Running or waiting deployments of one stack. */
 const QUEUE_MAX = 10
 
 /** Maximum time that a request waits for a change. */

@@ -1,4 +1,21 @@
-/** Loads the code that runs keepalived once this node has a floating address. */
+/**
+ * Loads the code that runs keepalived once this node has a floating address.
+ *
+ * VRRP elects the holder, and the store has only the label. A lease from the leader would rule out
+ * two holders, but would lose the address together with the quorum.
+ *
+ * A node that has missed a change yields the address (`ranking.ts`) instead of catching up from its
+ * neighbours. Log entries are not signed, so a worker that relayed them could forge them. A worker
+ * that lies about its ports gains only the address, which VRRP lets it claim anyway.
+ *
+ * Known weaknesses:
+ * - VRRP backups have equal timers, so several can hold the address for a moment.
+ * - A firewall that blocks VRRP is noticed only once it causes two holders.
+ * - If the holder fails while several backups are outranked, the address may move twice.
+ * - A backup cannot detect that another program has a port that is published only on the address.
+ * - A holder whose daemon stays down yields even if only it serves a port in host mode, unless that
+ *   service has a standby.
+ */
 import type { Feature } from '../../daemon/feature.ts'
 import { startedAddresses } from '../../host/floating-addresses.ts'
 import { hasFloatingLabel } from '../../store/specs/floating-label.ts'
@@ -12,7 +29,11 @@ export const floatingIp: Feature<FloatingComponents> = {
     { areas: ['skein/floating-ips'], load: async () => (await import('./routes.ts')).routes },
   ],
   problems: {
-    kinds: ['floating-ip-unusable'],
+    kinds: [
+      // The node's `skein.floating-ip` label is malformed, names a node's own address, or is
+      // ignored. → Correct or remove the label, or upgrade the node, as the advice says.
+      'floating-ip-unusable',
+    ],
     load: async (store) =>
       store.list('nodes').some(hasFloatingLabel)
         ? (await import('./problems.ts')).labelProblems

@@ -19,14 +19,15 @@ function packets(wanted: RuleMode) {
 
 const readCounts = (sources: RuleCountSource) => sources.ruleCounts()
 
+/** `direction` is `incoming` for a rule's `from`, and `outgoing` for its `to`. */
 export const networkPolicyMetrics = collector('network_policy', readCounts, [
   counter(
-    'skein_network_policy_dropped_packets_total',
+    'skein_network_policy_dropped_packets_total{rule,direction}',
     'Packets that an enforced network rule has refused.',
     packets('enforce'),
   ),
   counter(
-    'skein_network_policy_warned_packets_total',
+    'skein_network_policy_warned_packets_total{rule,direction}',
     'Packets that a network rule would have refused if it were enforced.',
     packets('warn'),
   ),

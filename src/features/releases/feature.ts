@@ -1,6 +1,8 @@
 /**
  * Upgrades the nodes to signed releases, over the mesh. Nothing else is loaded until a manager
  * asks, the swarm has a rollout or this release is on trial.
+ *
+ * See docs/internals/features.md#upgrades-through-the-mesh.
  */
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -44,7 +46,11 @@ export const releases: Feature<ReleaseComponents> = {
     },
   ],
   problems: {
-    kinds: ['upgrade-stopped'],
+    kinds: [
+      // The rollout of a release has stopped, for example because a node rolled back. → Run `skein
+      // swarm upgrade --status`.
+      'upgrade-stopped',
+    ],
     isCause: true,
     load: async (store) =>
       store.list('releaseRollouts').length > 0

@@ -7,6 +7,7 @@ import {
   type ResponseOf,
 } from '../../base/mesh-method.ts'
 
+/** @limit access Audiences of one JWT. */
 const AUDIENCES_MAX = 16
 const AUDIENCE_LENGTH_MAX = 1_024
 

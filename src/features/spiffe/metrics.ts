@@ -6,16 +6,17 @@ export interface CertificateSource {
   readonly certificates: () => readonly CertificateReport[] | undefined
 }
 
+/** `path` is the path of a SPIFFE ID that the node's tasks use, such as `/shop/api`. */
 export const identityMetrics = collector(
   'identities',
   (sources: CertificateSource) => sources.certificates(),
   [
     gauge(
-      'skein_identity_valid',
+      'skein_identity_valid{path}',
       '1 if the node has a certificate that has not expired and whose root is trusted, otherwise 0.',
       (reports) => reports.map(({ path, isValid }) => sample({ path }, Number(isValid))),
     ),
-    gauge('skein_identity_expiry_time_seconds', 'When the certificate expires.', (reports) =>
+    gauge('skein_identity_expiry_time_seconds{path}', 'When the certificate expires.', (reports) =>
       reports.map(({ path, expiryMs }) => sample({ path }, seconds(expiryMs, 1e3))),
     ),
   ],

@@ -13,7 +13,10 @@ import { tryParseJson } from '../../base/json.ts'
 import type { StoredEntry } from './entry.ts'
 import { entrySchema } from './methods.ts'
 
-/** Both files together must fit in one mesh message. */
+/**
+ * Both files together must fit in one mesh message.
+ * @limit monitoring Each of the two files that hold a node's timeline.
+ */
 export const FILE_BYTES_MAX = 512 * 1024
 
 export const FILE_NAMES = { previous: 'previous.log', current: 'current.log' } as const

@@ -1,5 +1,6 @@
 import type { ApiComponents } from '../../api/components.ts'
-import { PROBLEM_KINDS, isSiteProblem } from '../../api/problems/problem.ts'
+import { PROBLEM_KINDS } from '../../api/problems/problem-kinds.ts'
+import { isSiteProblem } from '../../api/problems/problem.ts'
 import { SwarmError, invalidArgument } from '../../base/errors.ts'
 import { json } from '../../http/reply.ts'
 import { timeParameter } from '../../http/request.ts'

@@ -13,7 +13,10 @@ import { TaskSelection, type TaskSource } from './task-selection.ts'
 import { encodeReport, type Report } from './trace-protocol.ts'
 import type { ClockAndLog } from '../../base/components.ts'
 
-/** Each trace takes over 1 MiB of kernel memory. Further ones fail with RESOURCE_EXHAUSTED. */
+/**
+ * Each trace takes over 1 MiB of kernel memory. Further ones fail with RESOURCE_EXHAUSTED.
+ * @limit monitoring Traces on one node at a time.
+ */
 const TRACES_MAX = 8
 
 /** With `READ_EVENTS_MAX`, this limits the CPU time and bandwidth that a busy task can cause. */

@@ -1,4 +1,8 @@
-/** Serves and updates the swarm's TUF repository. */
+/**
+ * Serves and updates the swarm's TUF repository.
+ *
+ * See docs/internals/images.md#trust.
+ */
 import type { Feature } from '../../daemon/feature.ts'
 
 export const trust: Feature = {
@@ -9,7 +13,11 @@ export const trust: Feature = {
     },
   ],
   problems: {
-    kinds: ['trust-expiry'],
+    kinds: [
+      // The trust repository or its root will expire soon, or has expired. → Run `skein trust
+      // renew`, or for the root, `skein trust rotate --root-expires 10y`.
+      'trust-expiry',
+    ],
     isCause: true,
     load: async (store) =>
       store.list('trust').length > 0 ? (await import('./problems.ts')).trustProblems : () => [],

@@ -20,6 +20,7 @@ import {
   type VolumeVersion,
 } from '../../store/specs/volume-version.ts'
 
+/** @limit volumes Volumes in one copy. */
 export const VOLUMES_MAX = 64
 /** The source holds two packs in memory. These limits also bound the time to assemble it. */
 export const PACK_BYTES_MAX = 16 << 20

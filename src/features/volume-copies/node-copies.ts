@@ -19,7 +19,10 @@ import type { Digest } from '../../image/oci/digest.ts'
 
 /** A session ends if its owner has not polled for this long. */
 const LEASE_MS = 30_000
-/** Each session needs memory for a manifest and two packs. More are refused. */
+/**
+ * Each session needs memory for a manifest and two packs. More are refused.
+ * @limit volumes Copies to or from one node at a time.
+ */
 const SESSIONS_MAX = 16
 
 type NodeCopyComponents = SenderComponents & Omit<ReceiverComponents, 'locks'>

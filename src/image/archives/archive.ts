@@ -14,9 +14,12 @@ import { abortError } from '../single-flight.ts'
 import { TarReader } from '../../formats/tar/tar-reader.ts'
 import type { TarEntry } from '../../formats/tar/tar-header.ts'
 
-/** Maximum number of entries in an archive: images × layers × three files. */
+/**
+ * Maximum number of entries in an archive: images × layers × three files.
+ * @limit images Entries in an archive for `image load`.
+ */
 const MAX_ARCHIVE_ENTRIES = 20_000
-/** Maximum uncompressed size of an archive. */
+/** @limit images Archive for `image load`, uncompressed. */
 const MAX_ARCHIVE_BYTES = 64 * 2 ** 30
 /** Maximum length of a chain of links. Old docker-archives use links to share layers. */
 const MAX_LINKS = 16

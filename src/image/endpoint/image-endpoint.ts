@@ -40,6 +40,7 @@ import type { PendingBlobs } from './pending-blobs.ts'
 /**
  * Pushes are rejected once the node has this many images. Nothing else limits the number of
  * untagged images.
+ * @limit images Images on a node before its registry rejects pushes.
  */
 const IMAGES_MAX = 10_000
 /** The number of signature manifests and blobs that stay available to clients in memory. */

@@ -15,6 +15,7 @@ import type { PendingBlobs } from './pending-blobs.ts'
 /**
  * Maximum number of open uploads, each of which keeps a file open. Container engines run three to
  * five uploads at a time. At the limit, the oldest idle upload is cancelled.
+ * @limit images Open uploads to a node's registry. A further one cancels the oldest idle one.
  */
 export const UPLOADS_MAX = 100
 /**

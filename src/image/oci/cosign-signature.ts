@@ -24,9 +24,12 @@ export interface SignatureClaim {
   readonly signature: Uint8Array
 }
 
-/** The most signatures that a node keeps for one image. */
+/** @limit images cosign signatures that a node keeps for one image. */
 export const SIGNATURES_MAX = 16
-/** The limit for a signature as JSON. All of an image's signatures fit in one mesh response. */
+/**
+ * The limit for a signature as JSON. All of an image's signatures fit in one mesh response.
+ * @limit images cosign signature.
+ */
 export const SIGNATURE_BYTES_MAX = 15 << 10
 
 /** The predicate that distinguishes a signature from an attestation. */

@@ -58,7 +58,7 @@ export interface ImageTree {
 
 /** Maximum nesting depth of indexes. */
 const MAX_DEPTH = 4
-/** Maximum number of manifests in one tree. */
+/** @limit images Manifests of an image. */
 const MAX_MANIFESTS = 256
 
 interface Walk {

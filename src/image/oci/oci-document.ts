@@ -37,7 +37,7 @@ export const SIGNATURE_TYPES = {
 /** The path of a Wasm artifact's module in a container. */
 export const WASM_MODULE_PATH = '/module.wasm'
 
-/** Maximum number of layers in an image. overlayfs allows 500, and Docker allows 128. */
+/** @limit images Layers of an image. Docker has the same limit. */
 export const MAX_LAYERS = 128
 const MAX_INDEX_ENTRIES = 1024
 

@@ -20,7 +20,7 @@ export interface ImageReference {
 
 export const DEFAULT_TAG = 'latest'
 
-/** The same limit as in distribution/reference. */
+/** @limit images Image name, without its tag. Docker has the same limit. */
 const MAX_NAME_LENGTH = 255
 const DEFAULT_HOST = 'docker.io'
 const OFFICIAL_PREFIX = 'library/'

@@ -9,7 +9,7 @@ import { digestFromHex, type Digest } from '../oci/digest.ts'
 import type { DiskReserve } from './disk-reserve.ts'
 import { writeAt } from './write-at.ts'
 
-/** Largest blob that is read into memory: manifests, indexes, configs (Docker's limit is 4 MiB). */
+/** @limit images Manifest, index or image config. These are read into memory, as in Docker. */
 export const MAX_DOCUMENT_BYTES = 4 << 20
 
 /** Returns the error for a document larger than {@link MAX_DOCUMENT_BYTES}. */

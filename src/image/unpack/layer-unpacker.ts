@@ -37,8 +37,9 @@ export interface LayerSource {
   readonly moduleBytes?: number
 }
 
+/** @limit images Files and directories in a layer. */
 const MAX_LAYER_ENTRIES = 500_000
-/** Maximum uncompressed size of a layer. */
+/** @limit images Layer, uncompressed. */
 export const MAX_LAYER_BYTES = 16 * 2 ** 30
 /** Timeout for unpacking one layer. A slow single-board computer writes only 5 MB/s. */
 const UNPACK_TIMEOUT_MS = 60 * 60_000

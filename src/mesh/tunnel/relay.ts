@@ -13,14 +13,12 @@ import type { Logger } from '../../base/log.ts'
 import type { Duplex, RequestOptions } from '../interfaces.ts'
 import type { TunnelPosition } from './path.ts'
 
-/**
- * Maximum number of tunnels that one node relays. Further ones are rejected, and the requester
- * tries another path.
- */
+/** @limit networks Links that one node relays. A further one must find another path. */
 const TUNNELS_MAX = 512
 /**
  * Maximum number of tunnels from one neighbour, which limits the data buffered for slow targets to
  * 32 MiB.
+ * @limit networks Relayed links that one node can open through one relay.
  */
 export const TUNNELS_PER_PEER_MAX = 64
 /** Timeout for the next node to accept the stream. */

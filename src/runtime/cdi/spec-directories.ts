@@ -6,7 +6,10 @@ import { listDirectory } from '../../base/json-file.ts'
 import { Catalogue } from './catalogue.ts'
 import { parseSpecFile, type CdiDevice } from './spec-file.ts'
 
-/** A larger file counts as damaged. A spec for eight GPUs has less than 100 KiB. */
+/**
+ * A larger file counts as damaged. A spec for eight GPUs has less than 100 KiB.
+ * @limit nodes CDI spec file. A larger one counts as damaged.
+ */
 const FILE_BYTES_MAX = 1024 * 1024
 
 interface ParsedFile {

@@ -41,6 +41,7 @@ export const WASM: RuntimeDefinition = { kind: 'wasm', name: 'wasm' }
 /** The names that the built-in runtime may have. */
 const BUILTIN_NAMES: readonly string[] = ['crun', 'runc', 'process']
 
+/** @limit nodes Added runtimes of a node. */
 const MAXIMUM_RUNTIMES = 16
 
 export interface RuntimeOptions {

@@ -9,7 +9,7 @@ import { readJsonFile, writeJsonFile } from '../../base/json-file.ts'
 import { memoryDirectoryOf } from '../shared/memory-files.ts'
 import { HEALTH_LOG_FILE } from '../shared/task-cleanup.ts'
 
-/** Number of results that are kept. Docker keeps the same number. */
+/** @limit logs Health check results that are kept for a container, as in Docker. */
 const RESULTS_MAX = 5
 
 const resultSchema = z.object({

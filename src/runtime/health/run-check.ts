@@ -4,7 +4,7 @@
  * At most `CHECK_OUTPUT_BYTES_MAX` bytes of output are kept. The rest is read and discarded, so
  * that the check never blocks on a full pipe. On timeout or cancellation, the whole process group
  * is killed. Background processes are also killed when the check exits, so that they do not pile
- * up.
+ * up. Under runc, one that keeps the check's output open makes the check last until its timeout.
  */
 import type { ChildProcess } from 'node:child_process'
 import type { Readable } from 'node:stream'
@@ -17,7 +17,7 @@ import type { CheckResult } from '../task-plan.ts'
 import { killGroup, killOrphanedGroup } from '../../host/process-identity.ts'
 import { spawnWithPipes } from '../../host/spawn-with-pipes.ts'
 
-/** Maximum amount of output kept per check. Docker uses the same limit. */
+/** @limit logs Output that is kept for each health check, as in Docker. */
 const CHECK_OUTPUT_BYTES_MAX = 4096
 
 /** How long to wait for the remaining output after the check has exited. */

@@ -7,7 +7,7 @@ import { isAscii } from 'node:buffer'
 import { StringDecoder } from 'node:string_decoder'
 import type { LogChunk } from './log-file.ts'
 
-/** A line is returned in pieces once it has this many characters. */
+/** @limit logs Line in a service's logs. A longer one is split. */
 const LINE_LENGTH_MAX = 64 * 1024
 
 /**

@@ -3,7 +3,10 @@ import { parseUint } from '../../formats/quantity.ts'
 import { maxLogBytes } from '../../store/specs/log-driver.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 
-/** The limit if `max-size` is not set. An unbounded log could fill an SD card. */
+/**
+ * An unbounded log could fill an SD card.
+ * @limit logs Log of a container without `max-size`. Older lines are rotated out.
+ */
 const TOTAL_BYTES_DEFAULT = 10 * 1024 * 1024
 const FILES_DEFAULT = 5
 
@@ -17,10 +20,7 @@ const FILES_MIN = 2
  */
 const CONMON_FILE_BYTES_MIN = 16 * 1024 * 1024
 
-/**
- * How much rotated output is kept on disk for a reader that has not read it yet. A reader that
- * falls further behind misses some output and gets an error.
- */
+/** @limit logs Rotated output kept for a slow reader. Beyond that, it skips ahead and fails. */
 export const READER_LAG_BYTES_MAX = 64 * 1024 * 1024
 
 /** The limits of one task's log. */

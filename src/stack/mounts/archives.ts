@@ -8,7 +8,10 @@ import { encodeFileName } from '../../formats/file-names.ts'
 import { tarEnd, tarHeader, tarPadding, type TarMember } from '../../formats/tar/tar-writer.ts'
 import { ARCHIVE_BYTES_MAX, isSetIdProgram } from '../../store/specs/compose-mounts.ts'
 
-/** Every node keeps the secrets in memory, including the versions for a rollback. */
+/**
+ * Every node keeps the secrets in memory, including the versions for a rollback.
+ * @limit deployments Mounted file or read-only folder, after compression.
+ */
 export const PACKED_BYTES_MAX = 4 * 1024 * 1024
 
 export const SIZE_LIMIT_TEXT = '16 MiB, or 4 MiB after compression'

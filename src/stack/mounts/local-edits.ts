@@ -17,7 +17,10 @@ import { byteString, filesOf } from './archives.ts'
 import { localPathBelow } from './local-sources.ts'
 import type { DataFolder } from './stack-draft.ts'
 
-/** In Base64, such a file still fits into a request. */
+/**
+ * In Base64, such a file still fits into a request.
+ * @limit deployments File for `deploy --send`.
+ */
 const FILE_BYTES_MAX = 2 * 1024 * 1024
 /** The files in one request. Outside the paths of `--send`, only the newest batch is compared. */
 const BATCH_FILES = 200

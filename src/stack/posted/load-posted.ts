@@ -17,8 +17,12 @@ import { TOO_COMPLEX_ADVICE, type LoadReport, type LoadRequest, type Outline } f
 import type { Service, StackFile } from '../../compose/schema.ts'
 import { SINGLE_NODE_KEY, wantsSingleNode } from '../../compose/dialect/single-host.ts'
 
-/** Planning compares every service, and every published port, with all the others. */
+/**
+ * Planning compares every service, and every published port, with all the others.
+ * @limit deployments Services in an uploaded stack file.
+ */
 const SERVICES_MAX = 200
+/** @limit deployments Ports in an uploaded stack file. */
 const PORTS_MAX = 1000
 
 /** Limits for the expanded file and the specs made from it, taken together. */

@@ -18,17 +18,22 @@ import type { Override } from './override-report.ts'
 /**
  * Number of events that are kept before the oldest is dropped. Together they take up about 300 KB
  * on each node.
+ * @limit logs Changes in the audit log. The oldest are dropped.
  */
 export const AUDIT_EVENTS_MAX = 1_000
 
-/** Number of the autoscaler's events that are kept in addition, so that they displace no others. */
+/** @limit logs Autoscaling decisions in the audit log. They displace no other events. */
 export const SCALING_EVENTS_MAX = 200
 
-/** Numbers of policy refusals and warnings that are kept in addition, for the same reason. */
+/** @limit logs Policy refusals in the audit log. They displace no other events. */
 export const REFUSAL_EVENTS_MAX = 500
+/** @limit logs Policy warnings in the audit log. They displace no other events. */
 export const WARNING_EVENTS_MAX = 200
 
-/** Number of task commands that are kept in addition, because workers report them. */
+/**
+ * Number of task commands that are kept in addition, because workers report them.
+ * @limit logs `skein task` and `skein debug` commands in the audit log.
+ */
 export const OVERRIDE_EVENTS_MAX = 200
 
 /** Maximum length of a user name or command, in characters. */

@@ -1,7 +1,7 @@
 /**
  * The volume labels with which `skein deploy` replaces bind mounts and marks external volumes
- * (docs/internals/compose-mounts.md). They are labels because the docker CLI drops unknown fields
- * when it updates a service.
+ * (docs/internals/volumes.md#bind-mounts). They are labels because the docker CLI drops unknown
+ * fields when it updates a service.
  */
 import { posix } from 'node:path'
 import { features } from '../features.ts'
@@ -29,7 +29,7 @@ export const HOST_PATH_LABEL = 'skein.host-path'
 /** Marks a volume that the file declares as external. It must exist, and is never created. */
 export const REQUIRED_LABEL = 'skein.external'
 
-/** Maximum size of an archive before compression. A node holds it in memory to unpack it. */
+/** @limit deployments Mounted file or read-only folder. A node holds it in memory to unpack it. */
 export const ARCHIVE_BYTES_MAX = 16 * 1024 * 1024
 
 const PARTS_DIRECTORY = '/.skein/files/'

@@ -36,7 +36,10 @@ export const FULL_ACCESS = 'rwm'
 /** Captures the type, the major and minor numbers, and the access of a device cgroup rule. */
 export const DEVICE_RULE = /^([abc]) (\d+|\*):(\d+|\*) ([rwm]{1,3})$/
 
-/** These limits exist because every node polls and reports the devices that services ask for. */
+/**
+ * These limits exist because every node polls and reports the devices that services ask for.
+ * @limit services Devices of a service.
+ */
 export const DEVICES_MAX = 32
 const PATH_BYTES_MAX = 255
 

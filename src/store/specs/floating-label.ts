@@ -6,7 +6,7 @@ import { siteOf } from './node-labels.ts'
 
 export const FLOATING_LABEL = 'skein.floating-ip'
 
-/** Each address has its own keepalived. */
+/** @limit networks Floating addresses of a node. Each has its own keepalived. */
 export const FLOATING_ADDRESSES_MAX = 8
 
 /** Unspecified, loopback, link-local, multicast, reserved and IPv4-mapped addresses. */

@@ -8,7 +8,7 @@ export const NAME_RULES = {
     pattern: /^[a-zA-Z0-9][\w.-]*$/,
     lengthMax: Infinity,
   },
-  /** A service's name must fit in a DNS label. */
+  /** @limit services Name of a service. It must fit in a DNS label. */
   services: { pattern: /^[a-zA-Z0-9](?:[\w-]*[a-zA-Z0-9])?$/, lengthMax: 63 },
   secrets: FILE_RULE,
   configs: FILE_RULE,

@@ -5,6 +5,7 @@ import type { ServiceSpec } from './spec.ts'
  * Maximum number of tasks of one service, or total completions of a job. Every node stores every
  * task, at one or two kilobytes each. For comparison, 300 nodes with 30 replicas each have 9,000
  * tasks.
+ * @limit services Replicas of a service, or completions of a job.
  */
 export const REPLICAS_MAX = 10_000
 

@@ -59,6 +59,8 @@ export function buildSuccessor(task: Task, status: TaskStatus, available: Featur
 /**
  * Maximum number of attempts in a restart window. It is limited because each task stores the
  * timestamps of those attempts.
+ * @limit services Restart attempts tracked within `--restart-window`. With a higher
+ * `--restart-max-attempts`, all restarts count.
  */
 export const WINDOW_ATTEMPTS_MAX = 100
 /** Maximum length of a stored timestamp, which is arbitrary text from a node. */

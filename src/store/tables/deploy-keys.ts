@@ -1,12 +1,13 @@
 /**
  * The table of deploy keys: named credentials that can deploy given stacks, and nothing else
- * (docs/internals/features/deploy-keys.md). A row holds only the hash of its secret.
+ * (docs/internals/features.md#deploy-keys). A row holds only the hash of its secret.
  */
 import { preconditionError } from '../../base/errors.ts'
 import { requiredFormat } from '../features.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { fields, identifier, listOf, record, text } from '../transactions/shape.ts'
 
+/** @limit access Deploy keys. */
 export const DEPLOY_KEYS_MAX = 200
 
 export interface DeployKeySpec {

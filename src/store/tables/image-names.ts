@@ -26,6 +26,7 @@ export interface ImageName extends StoredObject {
 /**
  * Maximum number of records; a full table takes 3 MB on each node. Once the limit is reached, new
  * names are rejected.
+ * @limit images Image names in a swarm.
  */
 export const IMAGE_NAMES_MAX = 5_000
 

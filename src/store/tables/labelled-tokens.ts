@@ -7,7 +7,10 @@ import { requiredFormat } from '../features.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { fields, identifier, maybe, natural, record, text } from '../transactions/shape.ts'
 
-/** A manager computes two HMACs for each token whenever the set of tokens changes. */
+/**
+ * A manager computes two HMACs for each token whenever the set of tokens changes.
+ * @limit nodes Labelled join tokens.
+ */
 export const LABELLED_TOKENS_MAX = 1_000
 
 export interface LabelledTokenSpec {

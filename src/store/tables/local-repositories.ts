@@ -11,6 +11,8 @@ import { fields, identifier } from '../transactions/shape.ts'
 /**
  * Maximum number of records; a full table takes about 1 MB on each node. Further repositories are
  * not recorded, so every repository must then be treated as local.
+ * @limit images Your own image names that the swarm remembers. Beyond that, all short names count
+ * as your own.
  */
 export const LOCAL_REPOSITORIES_MAX = 5_000
 

@@ -1,7 +1,7 @@
 /** The state of a scheduled job. Times are milliseconds since the Unix epoch. */
 import { fields, listOf, maybe, natural, oneOf, text } from '../transactions/shape.ts'
 
-/** Number of runs that are remembered. The oldest are dropped. */
+/** @limit services Past runs that a scheduled job remembers. The oldest are dropped. */
 const RUNS_MAX = 10
 
 const RUN_STATES = [

@@ -30,7 +30,7 @@ export interface TrustRepository extends StoredObject {
 
 export const TRUST_REPOSITORY_ID = identifierFrom('trust repository', '')
 
-/** Maximum total size of the files, which must fit in one transaction. */
+/** @limit images Trust repository. Its files must fit in one transaction. */
 export const REPOSITORY_BYTES_MAX = 1024 * 1024
 
 export const trust: TableDefinition<TrustRepository, never> = {

@@ -8,7 +8,10 @@ import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { requiredFormat } from '../features.ts'
 import type { SealedContent } from './secrets.ts'
 
-/** Each webhook has its own rows in the `alerts` table, so this also limits that table. */
+/**
+ * Each webhook has its own rows in the `alerts` table, so this also limits that table.
+ * @limit monitoring Webhooks.
+ */
 export const WEBHOOKS_MAX = 8
 
 export const WEBHOOK_TYPES = ['json', 'slack', 'ntfy', 'alertmanager', 'discord', 'teams'] as const

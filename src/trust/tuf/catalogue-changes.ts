@@ -6,13 +6,19 @@
 import { preconditionError } from '../../base/errors.ts'
 import type { Catalogue, Entry } from './catalogue.ts'
 
-/** Maximum number of signed paths. The library's time to verify grows with its square. */
+/**
+ * Maximum number of signed paths. The library's time to verify grows with its square.
+ * @limit images Signed tags in the trust repository.
+ */
 export const ENTRIES_MAX = 1_000
 
 /** Bundles leave the rest of the repository to other signatures. */
 const BUNDLED_ENTRIES_MAX = 900
 
-/** Earlier digests that are remembered for a path. The oldest becomes unsigned. */
+/**
+ * Earlier digests that are remembered for a path. The oldest becomes unsigned.
+ * @limit images Earlier digests of a signed tag. Older ones count as unsigned.
+ */
 const SUPERSEDED_MAX = 32
 
 /** Removals that are remembered. A stale copy can bring back a path whose removal was dropped. */

@@ -17,10 +17,14 @@ import { entrySchema, type Entry } from './entry.ts'
 import { linesOf } from './lines.ts'
 import { KEY_LENGTH, chunksOf, segmentLength, type ByteSource } from './segments.ts'
 
-/** Both nodes hold the manifest in memory, so larger volumes are refused. */
+/**
+ * Both nodes hold the manifest in memory, so larger volumes are refused.
+ * @limit volumes Files and directories in a volume that is copied or backed up on a schedule.
+ */
 export const ENTRIES_MAX = 600_000
+/** @limit volumes List of files and chunks in a copy. Long paths and large files fill it sooner. */
 export const MANIFEST_BYTES_MAX = 128 << 20
-/** Each level holds a descriptor open. */
+/** Each level holds a descriptor open. @limit volumes Directory levels in a copied volume. */
 export const DEPTH_MAX = 250
 
 export const ROOT_PATH = '.'

@@ -9,7 +9,13 @@ import type { Labels } from '../../../store/specs/spec.ts'
 import type { CommandContext } from '../../parser/command.ts'
 import { printWarnings } from '../print-warnings.ts'
 
-const NODE_LABELS = [CHECK_ADDRESSES_LABEL, FLOATING_LABEL, LINK_LABEL, MANAGER_LABEL, SITE_LABEL]
+export const NODE_LABELS = [
+  CHECK_ADDRESSES_LABEL,
+  FLOATING_LABEL,
+  LINK_LABEL,
+  MANAGER_LABEL,
+  SITE_LABEL,
+]
 
 /** @param change names the node that gets the labels, and the labels that it loses */
 export async function warnAboutNodeLabels(

@@ -11,7 +11,7 @@ import { parseJoinToken } from '../../../identity/join-token.ts'
 import { formatHostPort, parseHostPort } from '../../../mesh/addresses.ts'
 
 const FILE_BYTES_MAX = 64 * 1024
-/** All addresses are dialled at once in each attempt. */
+/** @limit nodes Addresses in a token file. They are all dialled concurrently. */
 const ADDRESSES_MAX = 16
 const READABLE_BY_OTHERS = 0o044
 

@@ -1,5 +1,6 @@
 /** Three managers that share one replica, with a manual clock and scripted elections. */
-import type { Problem, ProblemKind } from '../../../api/problems/problem.ts'
+import type { ProblemKind } from '../../../api/problems/problem-kinds.ts'
+import type { Problem } from '../../../api/problems/problem.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import { silentLogger } from '../../../base/log.ts'
 import { seededRandom } from '../../../base/random.ts'

@@ -12,7 +12,9 @@ import { PARTS_MAX, digestSchema, partPath } from '../file/part-format.ts'
 export const INDEX_NAME = 'skein-channel.json'
 export const INDEX_BYTES_MAX = 256 * 1024
 export const INDEX_FORMAT = 1
+/** @limit bundles Versions in a channel. */
 export const EDITIONS_MAX = 50
+/** @limit bundles Deltas of each version in a channel. */
 export const DELTAS_MAX = 8
 
 const entrySchema = z.object({

@@ -16,7 +16,10 @@ import type { FollowRequest } from '../api-types.ts'
 import { INDEX_NAME } from './channel-index.ts'
 import { settingsOf, type Access, type Settings } from './settings.ts'
 
-/** Every change of a channel's status writes its sealed settings to the log again. */
+/**
+ * Every change of a channel's status writes its sealed settings to the log again.
+ * @limit bundles Variables, secrets and credentials of a channel.
+ */
 const SETTINGS_BYTES_MAX = 512 * 1024
 
 const DEFAULTS = {

@@ -1,5 +1,5 @@
 /**
- * The layout of a bundle file (docs/internals/features/bundles.md). A bundle has one or more parts,
+ * The layout of a bundle file (docs/internals/features.md#bundles). A bundle has one or more parts,
  * each of which is a tar archive: a label, followed by slices of the content, the manifest and the
  * signature. Every byte outside those slices has only one valid value, and readers check it.
  */
@@ -15,6 +15,7 @@ export const FILE_VERSION = 1
 export const LABEL_NAME = 'skein-bundle.json'
 /** The size of the label, including its tar header. */
 export const LABEL_BYTES = 2 * BLOCK_BYTES
+/** @limit bundles Parts of a split bundle. */
 export const PARTS_MAX = 999
 /** Maximum size of the manifest, and of the signature. Both are read into memory. */
 export const HEAD_BYTES_MAX = 16 << 20

@@ -20,7 +20,10 @@ import { relativeMountProblems, type Template } from './template.ts'
 import { VariableSurvey, decidesContent } from './variable-survey.ts'
 import { packMounts } from './packed-mounts.ts'
 
-/** The manifest holds the files in Base64, and may have 16 MiB. */
+/**
+ * The manifest holds the files in Base64, and may have 16 MiB.
+ * @limit bundles Stack files and configs in a bundle.
+ */
 const FILES_BYTES_MAX = 10 * 1024 * 1024
 
 export interface TemplateOptions {

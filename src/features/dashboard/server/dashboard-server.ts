@@ -35,7 +35,7 @@ interface Failure {
   readonly status: number
 }
 
-/** Further connections are closed. */
+/** Further connections are closed. @limit access Connections to the dashboard. */
 const CONNECTIONS_MAX = 256
 
 /** The request timeout leaves time for a stack file on a slow link. */

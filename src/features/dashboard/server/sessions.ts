@@ -11,7 +11,10 @@ import type { ApiClient } from '../../../client/connection.ts'
 import type { SwarmSummary } from '../../../client/swarm-summary.ts'
 import type { BaseComponents } from '../../../base/components.ts'
 
-/** A further sign-in ends the same user's least recently used session. */
+/**
+ * A further sign-in ends the same user's least recently used session.
+ * @limit access Dashboard sessions of one token.
+ */
 export const USER_SESSIONS_MAX = 32
 
 /** A session expires after this long without a request or an open WebSocket. */

@@ -38,12 +38,19 @@ function kernelCounter(field: keyof IpvsStats) {
     )
 }
 
+/**
+ * `frontend` is a published port, such as `tcp/8080`, or a network on which the service has a
+ * virtual address. `driver` is `ipvs`, `nftables` or `userspace`.
+ */
 export const balancerMetrics = collector('balancer', readBalancer, [
-  info('skein_balancer_info', "The load balancer's driver.", ({ driver }) => ({ driver })),
-  gauge('skein_balancer_backends', 'Tasks that get new connections.', ({ frontends }) =>
-    frontends.map(({ labels, backends }) =>
-      sample(labels, backends.filter(({ weight }) => weight > 0).length),
-    ),
+  info('skein_balancer_info{driver}', "The load balancer's driver.", ({ driver }) => ({ driver })),
+  gauge(
+    'skein_balancer_backends{service,frontend}',
+    'Tasks that get new connections.',
+    ({ frontends }) =>
+      frontends.map(({ labels, backends }) =>
+        sample(labels, backends.filter(({ weight }) => weight > 0).length),
+      ),
   ),
   gauge(
     'skein_balancer_failed_frontends',
@@ -56,17 +63,17 @@ export const balancerMetrics = collector('balancer', readBalancer, [
     ({ proxiedConnections }) => proxiedConnections,
   ),
   counter(
-    'skein_balancer_connections_total',
+    'skein_balancer_connections_total{service,frontend}',
     'Connections that IPVS has balanced.',
     kernelCounter('connections'),
   ),
   counter(
-    'skein_balancer_received_bytes_total',
+    'skein_balancer_received_bytes_total{service,frontend}',
     'Bytes that IPVS has received from clients.',
     kernelCounter('inBytes'),
   ),
   counter(
-    'skein_balancer_sent_bytes_total',
+    'skein_balancer_sent_bytes_total{service,frontend}',
     'Bytes that IPVS has sent to clients.',
     kernelCounter('outBytes'),
   ),

@@ -5,7 +5,7 @@ import type { Labels } from '../../../monitoring/collector.ts'
 import { STACK_LABEL } from '../../../store/specs/spec.ts'
 
 /** Any other label could hold a secret. */
-const EXPORTED_LABELS = [
+export const EXPORTED_LABELS = [
   'com.docker.swarm.service.name',
   'com.docker.swarm.task.name',
   'com.docker.swarm.task.id',

@@ -94,8 +94,12 @@ function countStates({ running, stoppedCount }: Reading): readonly Sample[] {
   ]
 }
 
+/**
+ * Every running container has these series, under cAdvisor's names. Those about throttling and
+ * quotas need a CPU limit. There are none for other cgroups, file system usage, packets or swap.
+ */
 export const containerMetrics = cachingCollector('containers', openReader, [
-  counter('container_cpu_usage_seconds_total', 'CPU time used.', ({ running }) =>
+  counter('container_cpu_usage_seconds_total{cpu}', 'CPU time used.', ({ running }) =>
     running.map(({ labels, usage }) => sample(labels.cpu, seconds(usage.cpuNs, 1e9))),
   ),
   counter(
@@ -173,8 +177,16 @@ export const containerMetrics = cachingCollector('containers', openReader, [
     'Bytes written to block devices.',
     each((usage) => usage.writtenBytes),
   ),
-  counter('container_network_receive_bytes_total', 'Bytes received.', eachInterface('received')),
-  counter('container_network_transmit_bytes_total', 'Bytes sent.', eachInterface('sent')),
+  counter(
+    'container_network_receive_bytes_total{interface}',
+    'Bytes received.',
+    eachInterface('received'),
+  ),
+  counter(
+    'container_network_transmit_bytes_total{interface}',
+    'Bytes sent.',
+    eachInterface('sent'),
+  ),
   gauge(
     'container_start_time_seconds',
     'When the container started, in Unix time.',
@@ -185,5 +197,9 @@ export const containerMetrics = cachingCollector('containers', openReader, [
     'When the container was measured, in Unix time.',
     ({ running, atSeconds }) => running.map(({ labels }) => sample(labels.common, atSeconds)),
   ),
-  gauge('engine_daemon_container_states_containers', 'Containers in each state.', countStates),
+  gauge(
+    'engine_daemon_container_states_containers{state}',
+    'Containers in each state.',
+    countStates,
+  ),
 ])

@@ -22,11 +22,16 @@ function countOpenFiles(): number {
   return statSync('/proc/self/fd').size || readdirSync('/proc/self/fd').length
 }
 
+/** The counters restart with the daemon. Docker's latency histograms are not exported. */
 export const daemonMetrics = cachingCollector('daemon', openReader, [
-  info('skein_build_info', 'The versions of Skein and Node.js.', ({ version }) => ({
-    version,
-    nodejs_version: process.versions.node,
-  })),
+  info(
+    'skein_build_info{version,nodejs_version}',
+    'The versions of Skein and Node.js.',
+    ({ version }) => ({
+      version,
+      nodejs_version: process.versions.node,
+    }),
+  ),
   counter('process_cpu_seconds_total', 'CPU time that the daemon has used.', cpuSeconds),
   gauge('process_resident_memory_bytes', 'Resident memory.', () => process.memoryUsage.rss()),
   gauge('process_open_fds', 'Open file descriptors.', countOpenFiles),
@@ -39,12 +44,16 @@ export const daemonMetrics = cachingCollector('daemon', openReader, [
     'JavaScript heap in use.',
     () => getHeapStatistics().used_heap_size,
   ),
-  info('engine_daemon_engine_info', 'The engine and its platform.', ({ version, platform }) => ({
-    version,
-    architecture: platform.architecture,
-    kernel: release(),
-    os_type: platform.os,
-  })),
+  info(
+    'engine_daemon_engine_info{version,architecture,kernel,os_type}',
+    'The engine and its platform.',
+    ({ version, platform }) => ({
+      version,
+      architecture: platform.architecture,
+      kernel: release(),
+      os_type: platform.os,
+    }),
+  ),
   gauge(
     'engine_daemon_engine_cpus_cpus',
     'Processors available to the node.',

@@ -49,14 +49,14 @@ function diskMetric(
   help: string,
   field: Exclude<keyof DiskUsage, 'name'>,
 ): MachineMetric {
-  return counter(name, help, ({ disks }) =>
+  return counter(`${name}{device}`, help, ({ disks }) =>
     disks.map((disk) => sample({ device: disk.name }, disk[field])),
   )
 }
 
 function trafficMetrics(verb: string, side: 'received' | 'sent'): readonly MachineMetric[] {
   const metric = (unit: string, help: string, field: keyof InterfaceTraffic): MachineMetric =>
-    counter(`node_network_${verb}_${unit}_total`, help, ({ interfaces }) =>
+    counter(`node_network_${verb}_${unit}_total{device}`, help, ({ interfaces }) =>
       interfaces.map((traffic) => sample({ device: traffic.name }, traffic[side][field])),
     )
   return [
@@ -67,16 +67,21 @@ function trafficMetrics(verb: string, side: 'received' | 'sent'): readonly Machi
   ]
 }
 
+/** These have node_exporter's names, and cover only physical disks and network devices. */
 export const machineMetrics = cachingCollector('machine', openMachineReader, [
   gauge('machine_cpu_cores', 'Number of logical processors.', ({ processors }) => processors.size),
   gauge('machine_memory_bytes', 'Installed memory.', ({ memory }) => memory.get('MemTotal')),
-  info('node_uname_info', 'The host name and kernel version.', () => ({
-    nodename: hostname(),
-    sysname: type(),
-    release: release(),
-    version: version(),
-    machine: machine(),
-  })),
+  info(
+    'node_uname_info{nodename,sysname,release,version,machine}',
+    'The host name and kernel version.',
+    () => ({
+      nodename: hostname(),
+      sysname: type(),
+      release: release(),
+      version: version(),
+      machine: machine(),
+    }),
+  ),
   gauge(
     'node_boot_time_seconds',
     'When the machine started, in Unix time.',
@@ -84,7 +89,7 @@ export const machineMetrics = cachingCollector('machine', openMachineReader, [
   ),
   gauge('node_time_seconds', "The machine's clock, in Unix time.", ({ nowSeconds }) => nowSeconds),
   counter(
-    'node_cpu_seconds_total',
+    'node_cpu_seconds_total{cpu,mode}',
     'Time that each processor spent in each mode.',
     ({ processors }) =>
       [...processors].flatMap(([cpu, times]) =>
@@ -138,9 +143,12 @@ function fileSystemMetric(
   help: string,
   select: (stats: StatsFs) => number,
 ): Metric<readonly FileSystem[]> {
-  return gauge(name, help, (all) => all.map(({ labels, stats }) => sample(labels, select(stats))))
+  return gauge(`${name}{device,fstype,mountpoint}`, help, (all) =>
+    all.map(({ labels, stats }) => sample(labels, select(stats))),
+  )
 }
 
+/** These describe the file systems that hold `/` and the data directory. */
 export const fileSystemMetrics = cachingCollector('filesystems', openFileSystemReader, [
   fileSystemMetric(
     'node_filesystem_size_bytes',

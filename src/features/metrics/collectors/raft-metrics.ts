@@ -21,9 +21,10 @@ function histogram(timing: TimingName): Metric<SwarmMember> {
       { ...sample({}, buckets.at(-1)?.count), metricName: `${name}_count` },
     ]
   }
-  return { name, type: 'histogram', help: TIMINGS[timing], select }
+  return { name, labelNames: [], type: 'histogram', help: TIMINGS[timing], select }
 }
 
+/** Every node of a swarm exports these, because workers replicate the log too. */
 export const raftMetrics = collector('raft', (sources: MetricSources) => sources.member(), [
   gauge('skein_raft_has_leader', '1 if this node knows of a leader, otherwise 0.', ({ raft }) =>
     Number(raft.leader !== undefined),

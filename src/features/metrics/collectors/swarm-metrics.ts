@@ -1,8 +1,8 @@
 /** Docker's `swarm_*` metrics, and the swarm's services, scheduler and problems. */
 import { loadProblemChecks } from '../../../api/problems/feature-problems.ts'
 import { statusReport } from '../../../api/problems/list-problems.ts'
-import { PROBLEM_KINDS, isSiteProblem, withIncluded } from '../../../api/problems/problem.ts'
-import type { Problem } from '../../../api/problems/problem.ts'
+import { PROBLEM_KINDS } from '../../../api/problems/problem-kinds.ts'
+import { isSiteProblem, withIncluded, type Problem } from '../../../api/problems/problem.ts'
 import { serviceCounts } from '../../../control/commands/commands.ts'
 import { isJob } from '../../../control/model/service-mode.ts'
 import {
@@ -29,22 +29,29 @@ function readMembership({ api }: MetricSources) {
   return { isManager, own: node && clusterId !== undefined ? [{ node, clusterId }] : [] }
 }
 
+/** Every node exports these. The series with a node's ID are 1 while it is in a swarm. */
 export const membershipMetrics = collector('membership', readMembership, [
-  gauge('swarm_node_info', 'The IDs of the swarm and this node.', ({ own }) =>
+  gauge('swarm_node_info{swarm_id,node_id}', 'The IDs of the swarm and this node.', ({ own }) =>
     own.map(({ node, clusterId }) => sample({ swarm_id: clusterId, node_id: node.id }, 1)),
   ),
   gauge('swarm_node_manager', '1 on a manager, otherwise 0.', ({ isManager }) => Number(isManager)),
-  gauge('node_meta', "This node's ID and name, which Swarm dashboards join on.", ({ own }) =>
-    own.map(({ node: { id, description } }) => {
-      const labels = { node_id: id, node_name: description.hostname }
-      return sample({ ...labels, container_label_com_docker_swarm_node_id: id }, 1)
-    }),
+  gauge(
+    'node_meta{node_id,node_name,container_label_com_docker_swarm_node_id}',
+    "This node's ID and name, which Swarm dashboards join on.",
+    ({ own }) =>
+      own.map(({ node: { id, description } }) => {
+        const labels = { node_id: id, node_name: description.hostname }
+        return sample({ ...labels, container_label_com_docker_swarm_node_id: id }, 1)
+      }),
   ),
-  gauge('skein_node_info', 'The ID, name and role of this node.', ({ own, isManager }) =>
-    own.map(({ node }) => {
-      const role = isManager ? 'manager' : 'worker'
-      return sample({ node_id: node.id, node_name: node.description.hostname, role }, 1)
-    }),
+  gauge(
+    'skein_node_info{node_id,node_name,role}',
+    'The ID, name and role of this node.',
+    ({ own, isManager }) =>
+      own.map(({ node }) => {
+        const role = isManager ? 'manager' : 'worker'
+        return sample({ node_id: node.id, node_name: node.description.hostname, role }, 1)
+      }),
   ),
 ])
 
@@ -66,21 +73,25 @@ function kindsOf(problems: readonly Problem[]): string[] {
   return problems.filter(({ Intended }) => Intended !== true).map(({ Kind }) => Kind)
 }
 
+/**
+ * A manager counts the problems and sites of the swarm, and a worker only its own problems.
+ * Intended problems are left out, and so is a replica that an update has just begun to replace.
+ */
 export const problemMetrics = collector('problems', readProblems, [
   gauge(
-    'skein_problems',
+    'skein_problems{kind}',
     'Problems that "skein status" reports, by kind.',
     ({ listed, included, known }) => countsBy('kind', known, kindsOf([...listed, ...included])),
   ),
   gauge(
-    'skein_problems_included',
+    'skein_problems_included{kind}',
     'The part of skein_problems that offline sites explain, by kind.',
     ({ included }) => countsBy('kind', [...new Set(kindsOf(included))], kindsOf(included)),
   ),
-  gauge('skein_site_nodes', 'Nodes at each site.', ({ sites }) =>
+  gauge('skein_site_nodes{site}', 'Nodes at each site.', ({ sites }) =>
     sites.map(({ Name, Nodes }) => sample({ site: Name }, Nodes)),
   ),
-  gauge('skein_site_nodes_ready', 'Ready nodes at each site.', ({ sites }) =>
+  gauge('skein_site_nodes_ready{site}', 'Ready nodes at each site.', ({ sites }) =>
     sites.map(({ Name, ReadyNodes }) => sample({ site: Name }, ReadyNodes)),
   ),
 ])
@@ -113,16 +124,17 @@ function isWaiting({ status, desiredState }: Task): boolean {
   return compareTaskStates(status.state, 'assigned') < 0 && !isTerminal(desiredState)
 }
 
+/** Only managers export these. The counts of replicas leave out jobs. */
 export const managerMetrics = collector('manager', readManager, [
   gauge('swarm_manager_leader', '1 on the leader, otherwise 0.', ({ isLeader }) =>
     Number(isLeader),
   ),
-  gauge('swarm_manager_nodes', 'Nodes in each state.', ({ store }) => {
+  gauge('swarm_manager_nodes{state}', 'Nodes in each state.', ({ store }) => {
     const states = store.list('nodes').map(({ status }) => status.state)
     return countsBy('state', NODE_STATES, states)
   }),
   gauge('swarm_manager_services_total', 'Number of services.', ({ services }) => services.length),
-  gauge('swarm_manager_tasks_total', 'Tasks in each state.', ({ tasks }) => {
+  gauge('swarm_manager_tasks_total{state}', 'Tasks in each state.', ({ tasks }) => {
     const states = tasks.map(({ status }) => status.state)
     return countsBy('state', TASK_STATES, states)
   }),
@@ -141,11 +153,15 @@ export const managerMetrics = collector('manager', readManager, [
     'Number of configs.',
     ({ store }) => store.list('configs').length,
   ),
-  gauge('skein_service_replicas_desired', 'Tasks that should be running.', ({ replicas }) =>
-    replicas.map(({ labels, desiredTasks }) => sample(labels, desiredTasks)),
+  gauge(
+    'skein_service_replicas_desired{service,stack}',
+    'Tasks that should be running.',
+    ({ replicas }) => replicas.map(({ labels, desiredTasks }) => sample(labels, desiredTasks)),
   ),
-  gauge('skein_service_replicas_running', 'Tasks that are running.', ({ replicas }) =>
-    replicas.map(({ labels, runningTasks }) => sample(labels, runningTasks)),
+  gauge(
+    'skein_service_replicas_running{service,stack}',
+    'Tasks that are running.',
+    ({ replicas }) => replicas.map(({ labels, runningTasks }) => sample(labels, runningTasks)),
   ),
   gauge(
     'skein_scheduler_pending_tasks',

@@ -17,6 +17,7 @@ import { METRICS_STREAM } from '../methods.ts'
 const MIB = 1024 * 1024
 /** A node's response is untrusted. If it exceeds either limit, the scrape fails. */
 export const COMPRESSED_BYTES_MAX = 2 * MIB
+/** @limit monitoring One node's metrics, if a manager relays them. */
 export const TEXT_BYTES_MAX = 16 * MIB
 /** Limits the memory that a frame can make the decoder allocate to 8 MiB. */
 const WINDOW_LOG_MAX = 23

@@ -14,7 +14,7 @@ import { PortAccess } from './port-access.ts'
 import type { MetricsComponents } from '../interfaces.ts'
 import type { MetricsPortOptions } from '../../../http/port-settings.ts'
 
-/** Further connections are closed. Prometheus may open one for each node of the swarm. */
+/** @limit monitoring Connections to the metrics port. Prometheus may open one for each node. */
 const CONNECTIONS_MAX = 512
 
 /** The time that a client gets for the TLS handshake, and then for sending its request. */

@@ -28,7 +28,7 @@ const HUB_ALIASES = /^(?:index|registry-1)\.docker\.io$/
 /** Linux's `PATH_MAX`. */
 const PATH_LENGTH_MAX = 4096
 
-/** Maximum size of the stored rules, as JSON. Every node holds them. */
+/** @limit access Rules of the policy, as JSON. Every node holds them. */
 const POLICY_BYTES_MAX = 128 * 1024
 
 const ADMISSION_KEYS = [

@@ -7,7 +7,7 @@ import { truncate } from '../../../base/wording.ts'
 import { PathError, type Path } from '../../../formats/value-path.ts'
 import { isRecord } from '../../../store/plain-value.ts'
 
-/** Maximum number of entries in any list. */
+/** @limit access Network rules, or entries in any other list of the policy. */
 const LIST_ENTRIES_MAX = 256
 
 export type Reader<T> = (value: unknown, path: Path) => T

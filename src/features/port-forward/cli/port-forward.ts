@@ -12,7 +12,7 @@ import { parsePortPair, type PortPair } from './port-pairs.ts'
 
 const ADDRESS = '127.0.0.1'
 
-/** Over SSH, each connection is a process on the manager, which may be a small machine. */
+/** @limit networks Connections of one `port-forward` over SSH. Each is a process on the manager. */
 const SSH_CONNECTIONS_MAX = 32
 
 export const portForward: Command = {

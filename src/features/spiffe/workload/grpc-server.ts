@@ -11,11 +11,11 @@ import { firstMessage, frameMessage, isCompressed } from '../../../formats/grpc-
 import { COSTS, InputBudget } from './input-budget.ts'
 import type { ClockAndLog } from '../../../base/components.ts'
 
-/** Further connections are closed immediately. Each process of a task may have its own. */
+/** @limit access Connections to a task's Workload API. Further ones are closed. */
 export const CONNECTIONS_MAX = 64
-/** Open calls over all connections. Further calls fail with ResourceExhausted. */
+/** @limit access Open calls to a task's Workload API. Further ones fail. */
 export const CALLS_MAX = 128
-/** A larger request fails with ResourceExhausted. The largest token fits. */
+/** @limit access Request to the Workload API. The largest token fits. */
 export const REQUEST_BYTES_MAX = 32 << 10
 /** A call whose request takes longer fails with DeadlineExceeded. */
 export const REQUEST_TIMEOUT_MS = 10_000

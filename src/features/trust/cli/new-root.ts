@@ -5,6 +5,7 @@ import { invalidFlag, type CommandContext, type Flag } from '../../../cli/parser
 import { ENCRYPT_FLAG, YEAR_SECONDS, lifetimeFlag } from '../../../cli/signing/flags.ts'
 import type { KeyRing } from '../../../cli/signing/key-ring.ts'
 
+/** @limit images Root keys of the trust repository. */
 const ROOT_KEYS_MAX = 16
 const ROOT_LIFETIME_SECONDS = 10 * YEAR_SECONDS
 

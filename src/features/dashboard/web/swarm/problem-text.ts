@@ -1,5 +1,6 @@
 /** Turns problems into sentences. The list itself comes from the daemon, as for `skein status`. */
-import type { Problem, ProblemKind } from '../../../../api/problems/problem.ts'
+import type { ProblemKind } from '../../../../api/problems/problem-kinds.ts'
+import type { Problem } from '../../../../api/problems/problem.ts'
 
 type Headline = (subject: string, state: string, site?: string) => string
 
