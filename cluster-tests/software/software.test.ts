@@ -170,7 +170,7 @@ async function deploy(swarm: HostSwarm, dataNode: string): Promise<void> {
   const first = swarm.node(0)
   const host = ['--host', `unix://${first.socket}`]
   const load = [...host, 'image', 'load', '--input', IMAGES ?? '']
-  const stack = [...host, 'stack', 'deploy', '--compose-file', join(SHOP, 'stack.yml'), 'shop']
+  const stack = [...host, 'deploy', '--file', join(SHOP, 'stack.yml'), 'shop']
   const env = { DATA_NODE: `node.id == ${dataNode}`, PORT: String(PORT) }
   for (const args of [load, stack]) {
     const { code, stderr } = await run(SKEIN, args, { timeoutMs: TIMEOUT_MS, env })

@@ -1,5 +1,5 @@
 # PostgreSQL, Redis and a Java application behind nginx. Build the images with ../debian-images, then run:
-#   skein stack deploy --compose-file examples/shop/stack.yml shop
+#   skein deploy --file examples/shop/stack.yml shop
 # Services with volumes start on a manager. To choose the node, set DATA_NODE='node.hostname == node1'.
 # The label skein.volumes=pin then keeps each of them on the node that has its volume.
 version: '3.8'
