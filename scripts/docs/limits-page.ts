@@ -3,6 +3,7 @@
  * comment with `@limit SECTION Item. Optional note.`, where SECTION is a key of `SECTIONS`.
  */
 import { runInNewContext } from 'node:vm'
+import { POOL_PREFIX_LENGTH } from '../../src/cluster/join/address-pool.ts'
 import { SUBNET_SIZE_DEFAULT } from '../../src/cluster/limits.ts'
 import { contents, joinBlocks, notice, table } from './markdown.ts'
 import { commentText, readSources } from './source-comments.ts'
@@ -38,8 +39,11 @@ const INTRODUCTION = `These are the limits that you are most likely to meet. Ske
 /** A subnet also has its own address, a gateway and a broadcast address. */
 const TASKS_PER_NODE = 2 ** (32 - SUBNET_SIZE_DEFAULT) - 3
 
-const SWARM_SIZE = `Skein does not limit the number of nodes, as long as its address pool has a subnet for each. The default subnet is a /${SUBNET_SIZE_DEFAULT}, which is enough for
-${TASKS_PER_NODE} tasks and attached containers on a node. The [benchmarks](../../bench/README.md#swarm-size) list the sizes that have been tested.`
+const SUBNETS = 2 ** (SUBNET_SIZE_DEFAULT - POOL_PREFIX_LENGTH)
+
+const SWARM_SIZE = `Skein does not limit the number of nodes, and the [benchmarks](../../bench/README.md#swarm-size) list the sizes that have been tested. Each node gets a
+/${SUBNET_SIZE_DEFAULT} subnet by default, which is enough for ${TASKS_PER_NODE} tasks and attached containers. The default address pool has ${SUBNETS.toLocaleString('en')} such subnets. You can change
+both with the options of \`skein swarm init\`.`
 
 export interface Limit {
   readonly section: string

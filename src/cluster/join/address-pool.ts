@@ -12,7 +12,7 @@ import { isDefaultRoute, formatCidr, rangesOverlap, type Ipv4Range } from '../..
 import type { Random } from '../../base/random.ts'
 
 const POOL_COUNT = 16
-const PREFIX_LENGTH = 13
+export const POOL_PREFIX_LENGTH = 13
 const FIRST_POOL_BASE = 10 * 2 ** 24 + 128 * 2 ** 16
 
 /** Picks a random range that this host does not use, or any range if it uses them all. */
@@ -23,9 +23,9 @@ export async function defaultPool(random: Random): Promise<string> {
 /** Picks a random range that is free according to `routes`, the text of `/proc/net/route`. */
 export function choosePool(random: Random, routes: string): string {
   const used = routedRanges(routes).filter((range) => !isDefaultRoute(range))
-  const size = 2 ** (32 - PREFIX_LENGTH)
+  const size = 2 ** (32 - POOL_PREFIX_LENGTH)
   const all = Array.from({ length: POOL_COUNT }, (_, index) => {
-    return { base: FIRST_POOL_BASE + index * size, prefix: PREFIX_LENGTH, size }
+    return { base: FIRST_POOL_BASE + index * size, prefix: POOL_PREFIX_LENGTH, size }
   })
   const free = all.filter((pool) => !used.some((range) => rangesOverlap(range, pool)))
   const choices = free.length > 0 ? free : all
