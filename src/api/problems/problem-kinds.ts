@@ -27,7 +27,8 @@ export const PROBLEM_KINDS = [
   // No node of a site responds, but none is marked as down yet. This causes no webhook alert. → If
   // it lasts, check this manager's network.
   'site-unconfirmed',
-  // The node's clock differs from those of the other nodes. → Synchronise the clocks.
+  // The node's clock is more than 10 seconds from those of the other nodes. → Synchronise the
+  // clocks.
   'clock-skew',
   // The node's clock shows an earlier time than the node has already seen. → Set the clock. If it
   // is right, delete `time-floor` in the data directory and restart the daemon.
@@ -56,8 +57,9 @@ export const PROBLEM_KINDS = [
   // Background work on the node, such as starting scheduled jobs, keeps failing. → Fix the quoted
   // cause. If the log says `a loop failed unexpectedly`, report a bug.
   'loop-failing',
-  // The file system of the node's data directory is running out of space or inodes. → Free some
-  // space before it fills up, because a node with a full disk cannot start tasks.
+  // The file system of the node's data directory is running out of space or inodes. On most disks,
+  // this means less than 10% or 5 GiB free, whichever is smaller. → Free some space before it fills
+  // up, because a node with a full disk cannot start tasks.
   'disk-nearly-full',
   // A manager with `--unlock-tpm` cannot seal or unseal its key. → Run `skein doctor` on the node,
   // and have the unlock key ready before it restarts.
@@ -130,8 +132,8 @@ export const PROBLEM_KINDS = [
   // A job's task has failed and will not be restarted, or a scheduled run has timed out. → Read
   // `skein logs SERVICE`, and then run `skein service run SERVICE`.
   'job-failed',
-  // A replica keeps crashing soon after it starts. This ends once a task has stayed up. → Read
-  // `skein logs SERVICE`.
+  // A replica has crashed twice in a row, each time within 5 minutes of starting. This ends once a
+  // task has stayed up for 30 seconds, and twice as long as those two. → Read `skein logs SERVICE`.
   'crash-loop',
   // Fewer tasks run than desired. This happens briefly whenever a service starts or is updated. →
   // If it lasts, run `skein explain SERVICE`.
