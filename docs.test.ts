@@ -12,11 +12,11 @@ const USER_PAGES = '{start,concepts,guides,reference}/*.md'
 /** The most handwritten words that each part of docs/ may have. To add some, cut others. */
 const WORD_BUDGETS = {
   'README.md': 500,
-  start: 5_000,
-  concepts: 8_000,
-  guides: 17_000,
-  reference: 48_000,
-  internals: 24_000,
+  start: 4_500,
+  concepts: 7_500,
+  guides: 16_000,
+  reference: 45_000,
+  internals: 22_000,
 }
 
 /** The pages on upgrading have to name releases. */
@@ -77,7 +77,7 @@ function handwrittenPages(pattern: string): (readonly [page: string, markdown: s
 }
 
 test('each part of the manual stays within its word budget', (t) => {
-  const parts = Map.groupBy(handwrittenPages('**/*.md'), ([page]) => page.split('/')[0])
+  const parts = Map.groupBy(handwrittenPages('**/*.md'), ([page]) => page.replace(/\/.*/, ''))
   t.deepEqual([...parts.keys()].toSorted(), Object.keys(WORD_BUDGETS).toSorted())
   for (const [part, budget] of Object.entries(WORD_BUDGETS)) {
     const words = parts.get(part)?.flatMap(([, markdown]) => markdown.match(/\S+/g) ?? []) ?? []
