@@ -31,14 +31,27 @@ const ABSOLUTE_URL = /^[a-z]+:/
 /** A path from the repository's root. A match stops at a wildcard, leaving the folder before it. */
 const SOURCE_PATH = /(?<![\w./-])(?:src|cluster-tests|native|scripts|bench)\/[\w./-]*[\w/]/g
 
+/** Files whose comments and messages may refer to the manual. */
+const CODE_FILES = [
+  '{.ci,.github,bench,cluster-tests,examples,native,scripts,src}/**/*.{ts,cjs,mjs,c,h,sh,yml}',
+  'tidy.test.ts',
+]
+/** A page of the manual, with an optional `#anchor` after it or `"Heading" in` before it. */
+const PAGE_MENTION =
+  /(?:"([^"\n]+)" in `?)?\b(docs\/(?:start|concepts|guides|reference|internals)\/[\w./-]+\.md(?:#[\w-]+)?)/g
+
+function toSlug(heading: string): string {
+  return heading
+    .toLowerCase()
+    .replace(/[^\p{L}\p{N} _-]/gu, '')
+    .replaceAll(' ', '-')
+}
+
 /** The anchors that GitHub generates for the headings of a page. */
 function headingAnchors(markdown: string): ReadonlySet<string> {
   const anchors = new Set<string>()
   for (const [, heading = ''] of markdown.replace(CODE_BLOCK, '').matchAll(/^#+ (.+)$/gm)) {
-    const slug = heading
-      .toLowerCase()
-      .replace(/[^\p{L}\p{N} _-]/gu, '')
-      .replaceAll(' ', '-')
+    const slug = toSlug(heading)
     let anchor = slug
     for (let count = 1; anchors.has(anchor); count++) anchor = `${slug}-${count}`
     anchors.add(anchor)
@@ -62,6 +75,12 @@ function brokenLinks(page: string, markdown: string): readonly string[] {
 
 function missingPaths(markdown: string): readonly string[] {
   return (markdown.match(SOURCE_PATH) ?? []).filter((path) => !existsSync(path))
+}
+
+function brokenMentions(code: string): readonly string[] {
+  return [...code.matchAll(PAGE_MENTION)]
+    .map(([, heading, page = '']) => (heading === undefined ? page : `${page}#${toSlug(heading)}`))
+    .filter((target) => !linkResolves('README.md', target))
 }
 
 function findInPages(find: (page: string, markdown: string) => readonly string[]): string[] {
@@ -104,6 +123,15 @@ test('every source path in the Markdown files exists', (t) => {
   )
 })
 
+test('every page and heading that the code mentions exists', (t) => {
+  const files = globSync(CODE_FILES, { exclude: ['**/node_modules'] })
+  t.true(files.includes('src/base/errors.ts'))
+  const broken = files.flatMap((file) =>
+    brokenMentions(readFileSync(file, 'utf8')).map((target) => `${file}: ${target}`),
+  )
+  t.deepEqual(broken, [])
+})
+
 test('the architecture page lists every folder of src/', (t) => {
   const page = readFileSync('docs/internals/architecture.md', 'utf8')
   const folders = globSync('src/*', { withFileTypes: true }).filter((entry) => entry.isDirectory())
@@ -126,4 +154,7 @@ test('the checks detect a missing page, anchor or source file', (t) => {
   const links = '[a](nowhere.md) [b](#nowhere) [c](#contributing) [d](https://example.org/x.md)'
   t.deepEqual(brokenLinks('CONTRIBUTING.md', links), ['nowhere.md', '#nowhere'])
   t.deepEqual(missingPaths('See `src/nowhere.ts` and src/raft/.'), ['src/nowhere.ts'])
+  const page = 'docs/internals/slot.md'
+  const mentions = `${page}#leases, ${page}#a, "Sites" in ${page}, "B" in ${page}, docs/start/c.md`
+  t.deepEqual(brokenMentions(mentions), [`${page}#a`, `${page}#b`, 'docs/start/c.md'])
 })

@@ -30,10 +30,11 @@ const UNITS: readonly (readonly [name: RegExp, units: Readonly<Record<string, nu
   [/bytes/i, { GiB: 2 ** 30, MiB: 2 ** 20, KiB: 2 ** 10, KB: 1_000, bytes: 1 }],
   [/length|characters/i, { characters: 1 }],
   [/_MS(_|$)/, { minutes: 60_000, seconds: 1_000, ms: 1 }],
+  [/_S$/, { minutes: 60, seconds: 1 }],
   [/_NS(_|$)/, { days: 86_400e9, seconds: 1e9 }],
 ]
 
-const INTRODUCTION = `These are the limits that you are most likely to meet. Skein rejects input that exceeds one, and the error states the limit. For example,
+const INTRODUCTION = `These are the limits that you are most likely to meet. Unless a note says otherwise, Skein rejects input that exceeds one. For example,
 \`skein service scale\` refuses more replicas than the first table allows. A history that reaches its limit drops its oldest entries instead.`
 
 /** A subnet also has its own address, a gateway and a broadcast address. */

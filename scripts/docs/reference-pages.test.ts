@@ -61,11 +61,14 @@ test("a limit has its constant's value, in the unit of its name", (t) => {
     /** @limit services Name. */
     services: { pattern: /a/, lengthMax: 1_063 },
     /** @limit nodes Wait. */
-    export const WAIT_MS = 90_000`
+    export const WAIT_MS = 90_000
+    /** @limit networks Silence. */
+    const SILENCE_S = 3_600`
   t.deepEqual(findLimits(source), [
     { section: 'logs', item: 'Log file', value: '16 MiB', note: 'Older lines are dropped.' },
     { section: 'services', item: 'Name', value: '1,063 characters', note: '' },
     { section: 'nodes', item: 'Wait', value: '90 seconds', note: '' },
+    { section: 'networks', item: 'Silence', value: '60 minutes', note: '' },
   ])
 })
 

@@ -13,7 +13,7 @@ import type { TarEntry } from '../formats/tar/tar-header.ts'
 import { TarReader } from '../formats/tar/tar-reader.ts'
 import { ROOT, withHostOwner, type IdMapping, type Owner } from '../runtime/shared/id-mapping.ts'
 
-/** @limit volumes Entries in an archive for `cp`. */
+/** @limit volumes Entries in an archive for `cp`. Its files can total 64 GiB. */
 const ENTRIES_MAX = 1_000_000
 
 export interface UnpackOptions {

@@ -22,7 +22,8 @@ const JSON_BODY_BYTES_MAX = 4 * 1024 * 1024
  * Maximum number of values in a JSON body; bodies with more are rejected with INVALID_ARGUMENT.
  * This limits CPU time, whereas the size limit only protects memory. Large stacks have a few
  * hundred values per service.
- * @limit access Values in an API request.
+ * @limit access Values in an API request. This allows a service about 4,000 published ports,
+ * counting each port of a range.
  */
 export const JSON_VALUES_MAX = 20_000
 

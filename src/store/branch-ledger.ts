@@ -2,9 +2,8 @@
  * One node's figures for the two branches of a pair (`branch-use.ts`).
  *
  * A primary that hears its standby rarely stores anything. The standby has the figures from the
- * last heartbeat, stores them if it takes over, and gives them back when the two meet.
- *
- * This spares flash storage. If both nodes lose power, they forget up to ten minutes of figures.
+ * last heartbeat, stores them if it takes over, and gives them back when the two meet. This spares
+ * flash storage, but if both nodes lose power, they forget up to ten minutes of figures.
  */
 import {
   UNUSED,

@@ -22,10 +22,7 @@ export const STATUS_PORT_BYTES_MAX = 64
 /** Limit for the record of a volume, and additional allowance for each mount in a task's status. */
 export const VOLUME_REPORT_BYTES_MAX = 1536
 
-/**
- * Maximum number of volumes that a node reports. The swarm does not learn of any further ones.
- * @limit volumes Volumes that one node reports to the swarm.
- */
+/** @limit volumes Volumes that one node reports to the swarm. Further ones are not reported. */
 export const REPORTED_VOLUMES_MAX = 4096
 
 /** Maximum number of repositories in one report. That many fit in {@link STATUS_BYTES_MAX}. */

@@ -6,6 +6,8 @@ import type { EventLog, LoggedEvent } from '../../base/event-log.ts'
 /**
  * Maximum length of the lines queued for one client, enough for several thousand events. Beyond
  * that, the queue is dropped and the stream fails, so the client knows that it has missed events.
+ * @limit logs Events that are queued for one client. A client that falls further behind is
+ * disconnected.
  */
 export const BACKLOG_CHARACTERS_MAX = 4 * 1024 ** 2
 

@@ -6,9 +6,9 @@ import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { isGlobal, isJob } from '../model/service-mode.ts'
 
 /**
- * The first that applies. A service is `held` if it was restored from a backup and waits for its
- * volumes, and `scheduled` if it is a job that runs only on its schedule or on request. A failure
- * is separate from the phase, because a service converges again after a rollback.
+ * A service is in the first of these phases that applies. It is `held` if it was restored from a
+ * backup and waits for its volumes, and `scheduled` if it is a job that runs only on its schedule
+ * or on request. A failure is not a phase, because a service converges again after a rollback.
  */
 type Phase =
   | 'held'

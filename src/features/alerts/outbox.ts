@@ -19,10 +19,7 @@ export interface Outbox {
 
 export const EMPTY_OUTBOX: Outbox = { queue: EMPTY_QUEUE, alerts: [] }
 
-/**
- * Maximum number of firing alerts. Further problems wait until one of them ends.
- * @limit monitoring Firing alerts of one webhook.
- */
+/** @limit monitoring Firing alerts of one webhook. Further problems wait until one ends. */
 export const FIRING_MAX = 400
 
 /** The kind of the alert that reports that problems are waiting. It is exempt from the limit. */

@@ -7,7 +7,8 @@
  *
  * Known weaknesses:
  * - A lock that appears just before `unlock` runs is removed too, if its clock is 30 minutes behind
- *   or it has the abandoned lock's host name. Without namespaces, or with a damaged lock, any is.
+ *   or it has the abandoned lock's host name. Without namespaces, or if a lock is damaged, every
+ *   lock that appears at that moment is removed.
  * - A prune that was frozen for over an hour can resume without its lock, and delete data that a
  *   later snapshot uses. The next backup or check finds the loss.
  */

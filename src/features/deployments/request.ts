@@ -15,7 +15,9 @@ import type { StoreView } from '../../store/view.ts'
 
 /** A part fits in one transaction, together with the record. */
 const PART_BYTES_MAX = 1024 * 1024
-const PARTS_MAX = 32
+/** @limit deployments Specs and new secrets and configs in one deployment, after compression. */
+const REQUEST_BYTES_MAX = 32 * PART_BYTES_MAX
+const PARTS_MAX = REQUEST_BYTES_MAX / PART_BYTES_MAX
 
 type StoredFile = DesiredFile & { readonly sameAs?: string }
 

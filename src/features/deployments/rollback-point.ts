@@ -16,7 +16,11 @@ import { hasStarted, historyOf, lastChange } from './history.ts'
 import type { StoredRequest } from './request.ts'
 import type { Run } from './run.ts'
 
-/** A point shares a transaction with its record. */
+/**
+ * A point shares a transaction with its record.
+ * @limit deployments Specs that are saved for a rollback, after compression. A larger stack is
+ * deployed with a warning, and cannot be rolled back.
+ */
 const POINT_BYTES_MAX = 1024 * 1024
 
 export interface RollbackPoint extends SavedStack {

@@ -1,9 +1,9 @@
 /**
  * Lists the unclean restarts whose alerts have not begun yet.
  *
- * Alerts come only from problems, so a restart is a problem for as long as its alert is owed. The
- * run marker records that, and the node adds `uncleanRestart` to its description. It clears both
- * once its replica shows a firing alert for that boot on every webhook.
+ * Alerts come only from problems, so a restart counts as a problem until its alert is queued. The
+ * node notes the pending alert in its run marker, and adds `uncleanRestart` to its description. It
+ * clears both once its replica shows a firing alert for that boot on every webhook.
  */
 import { UNCLEAN_RESTART, type Problem } from '../../api/problems/problem.ts'
 import { shellWord } from '../../base/wording.ts'

@@ -14,7 +14,7 @@ import { digestSchema as digest } from '../peers/peer-protocol.ts'
 /** Maximum size of a message, before or after compression. It can describe about 40 GB. */
 export const MESSAGE_BYTES_MAX = 64 << 20
 const LENGTH_BYTES = 4
-/** @limit bundles Images in a bundle. */
+/** @limit bundles Images in a bundle. Their layers can total about 40 GB. */
 const IMAGES_MAX = 1_000
 const ENTRIES_MAX = 20_000
 /**

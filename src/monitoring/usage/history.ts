@@ -14,7 +14,8 @@ import type { NodeReading, Series } from './interfaces.ts'
 /**
  * Each series takes 5 kB, and all of them must fit into one mesh message. At the limit, a new
  * series replaces the one that stopped longest ago, or is left out if all are still running.
- * @limit monitoring Series in a node's usage history.
+ * @limit monitoring Replicas and containers in a node's usage history. Stopped ones are dropped
+ * first.
  */
 export const SERIES_MAX = 400
 

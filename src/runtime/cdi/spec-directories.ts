@@ -7,7 +7,7 @@ import { Catalogue } from './catalogue.ts'
 import { parseSpecFile, type CdiDevice } from './spec-file.ts'
 
 /**
- * A larger file counts as damaged. A spec for eight GPUs has less than 100 KiB.
+ * A spec for eight GPUs has less than 100 KiB.
  * @limit nodes CDI spec file. A larger one counts as damaged.
  */
 const FILE_BYTES_MAX = 1024 * 1024

@@ -8,8 +8,8 @@ import { replaceDeviceFilter } from './device-filter.ts'
 
 /**
  * The rules that runc adds for every container: creating nodes, and using null, zero, full, random,
- * urandom, tty, ptmx, pseudo-terminals and tun. With cgroup v2, the first change replaces any
- * other runtime's defaults with these.
+ * urandom, tty, ptmx, pseudo-terminals and tun. With cgroup v2, the first change to a container's
+ * devices replaces its runtime's default rules with these, even if that runtime is not runc.
  */
 const RUNTIME_RULES: readonly DeviceRule[] = [
   'a *:* m',

@@ -19,7 +19,10 @@ const BUFFER_BYTES_MAX = 16 * 1024 * 1024
 /** How often to check whether a blocked program has exited. */
 const EXIT_POLL_MS = 50
 
-/** How long an exec process's output stays open after it has exited, the same as in Docker. */
+/**
+ * @limit logs Wait for more output after an exec process has exited. As in Docker, later output of
+ * its background processes is lost.
+ */
 const LINGER_MS = 2_000
 
 /** The socket or terminal that delivers the output. */

@@ -10,7 +10,8 @@ import { ARCHIVE_BYTES_MAX, isSetIdProgram } from '../../store/specs/compose-mou
 
 /**
  * Every node keeps the secrets in memory, including the versions for a rollback.
- * @limit deployments Mounted file or read-only folder, after compression.
+ * @limit deployments Mounted file or read-only folder, after compression. In a bundle, this limits
+ * every relative mount before compression.
  */
 export const PACKED_BYTES_MAX = 4 * 1024 * 1024
 

@@ -1,7 +1,9 @@
 /** Docker's rules for names, and the substitutes for the names that only Compose accepts. */
 import { sha256Hex } from '../../base/identifiers.ts'
 
-const FILE_RULE = { pattern: /^[a-zA-Z0-9](?:[\w.-]*[a-zA-Z0-9])?$/, lengthMax: 64 }
+/** @limit services Name of a secret or config. */
+const FILE_LENGTH_MAX = 64
+const FILE_RULE = { pattern: /^[a-zA-Z0-9](?:[\w.-]*[a-zA-Z0-9])?$/, lengthMax: FILE_LENGTH_MAX }
 
 export const NAME_RULES = {
   networks: {

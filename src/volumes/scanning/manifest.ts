@@ -22,7 +22,10 @@ import { KEY_LENGTH, chunksOf, segmentLength, type ByteSource } from './segments
  * @limit volumes Files and directories in a volume that is copied or backed up on a schedule.
  */
 export const ENTRIES_MAX = 600_000
-/** @limit volumes List of files and chunks in a copy. Long paths and large files fill it sooner. */
+/**
+ * @limit volumes List of files and chunks in a copy. It holds about 80 GB of data, and less if
+ * there are many files or long paths.
+ */
 export const MANIFEST_BYTES_MAX = 128 << 20
 /** Each level holds a descriptor open. @limit volumes Directory levels in a copied volume. */
 export const DEPTH_MAX = 250

@@ -31,9 +31,12 @@ interface Validation {
 /** Protects against server-side request forgery, which cannot usually set a header. */
 const REQUIRED_HEADER = 'workload.spiffe.io'
 
+/** @limit access JWTs that a task can request per second. Short bursts may be faster. */
+const TOKENS_PER_SECOND = 10
+
 /** Calls beyond these rates fail with ResourceExhausted. Each token costs a manager's time. */
 const CALL_RATE = { perSecond: 500, burst: 500 }
-export const TOKEN_RATE = { perSecond: 10, burst: 50 }
+export const TOKEN_RATE = { perSecond: TOKENS_PER_SECOND, burst: 50 }
 
 /** How long a request for a token waits for a manager that has stopped responding. */
 export const TOKEN_TIMEOUT_MS = 5_000

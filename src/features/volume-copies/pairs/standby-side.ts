@@ -1,10 +1,10 @@
 /**
  * The standby's side of a pair's copies, for one turn. It decides what its partner may do here.
  *
- * It accepts a session only in the same turn, for its own task's volumes, and if other data will be
- * kept. That includes the writes of a failed attempt to take over, because a task without traffic
- * may still have acknowledged messages from a queue. A job that still runs on a deposed primary is
- * not stopped, and delays the copy.
+ * It accepts a session only in the same turn, for its own task's volumes, and if any writes that
+ * the copy lacks will be kept. That includes the writes of a failed attempt to take over, because a
+ * task without traffic may still have acknowledged messages from a queue. A job that still runs on
+ * a deposed primary is not stopped, and delays the copy.
  */
 import type { PairCopy } from '../../../agent/standby/interfaces.ts'
 import { wallTimeText } from '../../../base/clock.ts'
