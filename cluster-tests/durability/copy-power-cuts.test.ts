@@ -122,7 +122,7 @@ diskTest('power cuts during copies leave a whole version', async (t) => {
   t.true((await cutRepeatedly(t, 20)).includes('install: new, from the journal'))
 })
 
-diskTest('200 power cuts during copies each leave a whole version', async (t) => {
+diskTest('200 power cuts during copies each leave a whole version (long)', async (t) => {
   const outcomes = await cutRepeatedly(t, 200)
   for (const outcome of ['old', 'new, from the journal', 'new'])
     t.true(outcomes.includes(`install: ${outcome}`), outcome)
