@@ -74,7 +74,8 @@ test('"skein machine", a token file, backups and a floating address need no pack
   const output =
     (await skein('machine init --offline root@node1')) + (await skein('machine add root@node2'))
   t.log(output)
-  t.notRegex(output, /Installing|WARN|FAIL/)
+  // The test's machines have no hardware watchdog.
+  t.notRegex(output, /Installing|WARN(?! +watchdog)|FAIL/)
   t.regex(await skein('machine add root@node2'), /already installed/)
 
   const token = await skein('swarm join-token --quiet worker')
