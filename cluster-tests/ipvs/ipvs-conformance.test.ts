@@ -21,46 +21,36 @@ const TITLES: readonly string[] = ['', ', in IPv6'].flatMap((suffix) =>
   conformanceTitles({ driver: 'kernel', suffix }),
 )
 
-/** Maps each title to ava's failure output, which is empty if the case passed. */
-type Results = ReadonlyMap<string, string>
+/** A line of ava's default reporter. Its TAP reporter can take too long to start in a guest. */
+const PASSED_CASE = /^ *[✔√] (.+?)(?: \((?:\d+m )?[\d.]+m?s\))?\r?$/gm
 
-/** Boots the guest and returns the results by title. */
-async function runSuite(tier: GuestKind): Promise<Results> {
+/** Boots the guest and returns ava's output. */
+async function runSuite(tier: GuestKind): Promise<string> {
   const { stdout, stderr, status } = await runInGuest({
     tier,
-    command: [process.execPath, AVA, '--config', 'cluster-tests/ipvs/ava.config.js', '--tap'],
+    command: [process.execPath, AVA, '--config', 'cluster-tests/ipvs/ava.config.js', '--no-color'],
     cwd: PROJECT,
     timeoutMs: GUEST_TIMEOUT_MS,
     environment: { SKEIN_GUEST_TIER: tier },
   })
-  const results = parseTap(stdout)
   // If the suite ended early, only its output can explain why.
-  if (!TITLES.every((title) => results.has(title))) {
+  if (!TITLES.every((title) => stdout.includes(title))) {
     throw new Error(`${tier} guest: status ${status}\n${stdout}\n${stderr}`)
   }
-  return results
-}
-
-/** Parses TAP output into titles and the diagnostic lines of each failure. */
-function parseTap(text: string): Results {
-  const results = new Map<string, string>()
-  for (const part of text.split(/^(?=(?:not )?ok \d)/m)) {
-    const [first = '', ...lines] = part.split('\n')
-    const [, failed, title] = /^(not )?ok \d+ - (.*)$/.exec(first) ?? []
-    if (title !== undefined) results.set(title, failed === undefined ? '' : lines.join('\n'))
-  }
-  return results
+  return stdout
 }
 
 for (const tier of GUEST_KINDS) {
   const tierTest = guestTest(tier)
   const tag = tier === 'qemu' ? ' (long)' : ''
-  let running: Promise<Results> | undefined
+  let running: Promise<string> | undefined
   for (const title of TITLES) {
     tierTest(`${tier}: ${title}${tag}`, async (t) => {
       t.timeout(GUEST_TIMEOUT_MS)
       running ??= retryOnCrash(tier, () => runSuite(tier))
-      t.is((await running).get(title), '')
+      const output = await running
+      const passed = [...output.matchAll(PASSED_CASE)].map(([, name]) => name)
+      t.true(passed.includes(title), output)
     })
   }
 }
