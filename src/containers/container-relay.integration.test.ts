@@ -113,6 +113,7 @@ async function startRelayFixture(overrides: Partial<ContainerOperations> = {}) {
     socketPath,
     standalone,
     store: swarm.store,
+    proposer: swarm.proposer,
     /** Stops the worker's components in the same order as the daemon does. */
     async stopWorker(): Promise<void> {
       listener[Symbol.dispose]()
@@ -349,6 +350,26 @@ test.serial('inspecting a service with several containers as a container gives 4
   const killed = await send(fixture.socketPath, { method: 'POST', path: '/containers/web/kill' })
   t.is(killed.status, 400)
 })
+
+for (const situation of ['is in the same slot', 'is on a node that is down']) {
+  test.serial(`a service’s name finds its task if the other one ${situation}`, async (t) => {
+    await using fixture = await startRelayFixture()
+    const { store, proposer, net, client } = fixture
+    const tasks = store.list('tasks').toSorted((a, b) => a.slot - b.slot)
+    const { meta, ...other } = at(tasks, 1)
+    const change = situation === 'is in the same slot' ? { slot: 1 } : { nodeId: net.id(0) }
+    const { meta: nodeMeta, ...node } = store.get('nodes', net.id(0))
+    const down = { ...node, status: { ...node.status, state: 'down' } }
+    await proposer.propose([
+      { type: 'update', table: 'tasks', object: { ...other, ...change }, version: meta.version },
+      { type: 'update', table: 'nodes', object: down, version: nodeMeta.version },
+    ])
+    const [byService, bySlot] = await Promise.all(
+      ['web', 'web.1'].map((name) => client.call('GET', `/containers/${name}/json`)),
+    )
+    t.is(byService.Id, bySlot.Id)
+  })
+}
 
 test.serial('a container name finds its task, unless a local container has it', async (t) => {
   await using fixture = await startRelayFixture()

@@ -168,8 +168,9 @@ export class ContainerRelay implements RemoteContainers {
 /**
  * Resolves a container reference to a task. Accepts a task ID or ID prefix, a task name with or
  * without the ID (`web.1`), or the name or `container_name` of a service that has one task.
- * Tasks on nodes with which contact is lost count only if there are no others.
- * @throws INVALID_ARGUMENT if the service has several running tasks
+ * Tasks on nodes that are down or out of contact count only if there are no others. Of several
+ * tasks in one slot, the newest counts.
+ * @throws INVALID_ARGUMENT if the service has running tasks in several slots
  * @throws FAILED_PRECONDITION if several services have the `container_name`
  */
 function resolveTask(
@@ -197,11 +198,13 @@ function resolveTask(
     .filter((task) => task.nodeId !== '' && (isMatch(task) || hasFullName(task, name)))
     .toSorted((a, b) => b.meta.createdVersion - a.meta.createdVersion)
   const live = matches.filter((task) => !isTerminal(task.status.state) && !awaitsHandover(task))
-  const reachable = live.filter(({ nodeId }) => components.hasLostContact?.(nodeId) !== true)
-  const running = reachable.length > 0 ? reachable : live
-  if (slotOrNode === undefined && running.length > 1) {
-    const names = running.map((task) => `${task.serviceName}.${task.slot || task.nodeId}`)
-    const message = `service ${name} has several containers: use one of ${names.join(', ')}`
+  const isReachable = ({ nodeId }: Task): boolean =>
+    store.get('nodes', nodeId)?.status.state !== 'down' &&
+    components.hasLostContact?.(nodeId) !== true
+  const running = live.some(isReachable) ? live.filter(isReachable) : live
+  const names = new Set(running.map((task) => `${task.serviceName}.${task.slot || task.nodeId}`))
+  if (slotOrNode === undefined && names.size > 1) {
+    const message = `service ${name} has several containers: use one of ${[...names].join(', ')}`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
   return running[0] ?? matches[0]
