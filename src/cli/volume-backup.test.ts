@@ -8,7 +8,7 @@ import { errorText } from '../base/errors.ts'
 import { tarEnd, tarMember } from '../formats/tar/tar-writer.ts'
 import type { StoreView } from '../store/view.ts'
 import { checkedArchive } from './client/checked-archive.ts'
-import { chooseSource, commandBuilder } from './commands/volume-locations.ts'
+import { chooseSource, commandBuilder, warnIfLiveElsewhere } from './commands/volume-locations.ts'
 
 const HOUR_MS = 3_600_000
 const PLAIN: NodeVolumeJson = { Name: 'v', Labels: {}, Containers: [], Services: [] }
@@ -47,6 +47,25 @@ test('of several live volumes, the local one is saved, and otherwise the user ch
     'To save the live volume on a, run: skein volume backup --node a v',
     'To save the live volume on b, run: skein volume backup --node b v',
   ])
+})
+
+test('a restore next to the live volume names a command that can work', async (t) => {
+  const advice = async (nodeId: string): Promise<string | undefined> => {
+    const located = locateVolume(STORE, { name: 'v', facts: [used(nodeId)], disks: new Map() })
+    const Locations = located.map((location) => ({ ...location, Services: ['db'] }))
+    const errors: string[] = []
+    const context = {
+      client: { request: () => Promise.resolve({ NodeID: 'b', Locations }) },
+      console: { writeError: (text: string) => errors.push(text) },
+    }
+    await warnIfLiveElsewhere(context, { node: 'b', name: 'v' }, commandBuilder('restore', ['v']))
+    return errors.join('').split('\n')[1]
+  }
+  const accept =
+    'To continue with the restored data, run on a manager: skein service accept-volumes --node b db'
+  t.is(await advice('a'), 'To restore it, run on a manager: skein volume restore --node a v')
+  t.is(await advice('down'), `Node down is down. ${accept}`)
+  t.is(await advice('gone'), `Node gone has left the swarm. ${accept}`)
 })
 
 test('data that a service no longer uses is not mistaken for its volume', (t) => {

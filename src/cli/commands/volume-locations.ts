@@ -104,11 +104,19 @@ export async function warnIfLiveElsewhere(
   { node, name }: { readonly node: string | undefined; readonly name: string },
   commandFor: CommandFor,
 ): Promise<void> {
-  const { own, live = [] } = (await fetchLocations(client, node, name)) ?? {}
+  const { own, live = [], NodeID = '' } = (await fetchLocations(client, node, name)) ?? {}
   if (live.length === 0 || own?.Role === 'live') return
   const subject = `the live volume ${name} is on ${nodeNames(live)}`
-  const commands = live
-    .filter(({ NodeState }) => NodeState !== 'removed')
-    .map((location) => `To restore it, run on a manager: ${commandFor(location)}\n`)
+  const accept = `skein service accept-volumes --node ${shellWord(node ?? own?.Node ?? NodeID)}`
+  const commands = live.flatMap((location) => {
+    if (location.NodeState === 'up')
+      return `To restore it, run on a manager: ${commandFor(location)}\n`
+    const state = location.NodeState === 'down' ? 'is down' : 'has left the swarm'
+    const advice = `To continue with the restored data, run on a manager: ${accept}`
+    // The choice applies to every service that shares the volume.
+    return location.Services.slice(0, 1).map(
+      (service) => `Node ${location.Node} ${state}. ${advice} ${service}\n`,
+    )
+  })
   console.writeError(`warning: ${subject}; this restore does not change it\n${commands.join('')}`)
 }
