@@ -1,10 +1,11 @@
 /** Alerts through key changes and disaster recovery, and their cost in a healthy swarm. */
-import { readFileSync } from 'node:fs'
+import { lstatSync, readFileSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { SKEIN, run, skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
+import { TIME_FLOOR_FILE } from '../../src/host/time-floor.ts'
 import { findFilesContaining } from '../harness/disk-search.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { TestSwarm } from '../harness/swarm.ts'
@@ -76,18 +77,22 @@ testRequiring('root', 'namespaces').serial(
     })
     const measure = async (label: string) => {
       await sleep(SETTLE_MS)
-      const before = counters()
+      const [before, startMs] = [counters(), Date.now()]
       await sleep(WINDOW_MS)
       const after = counters()
       const [written, sent] = [after.written - before.written, after.sent - before.sent]
       const cpu = (after.cpuMs - before.cpuMs).toFixed(0)
       t.log(`${label}: ${cpu} ms of CPU in the main thread, ${written} B written, ${sent} B sent`)
-      return { written, sent }
+      // An idle node writes only its time floor.
+      const changed = readdirSync(leader.dataDirectory, { recursive: true, encoding: 'utf8' })
+        .filter((file) => file !== TIME_FLOOR_FILE)
+        .filter((file) => lstatSync(join(leader.dataDirectory, file)).mtimeMs >= startMs)
+      return { changed, sent }
     }
     const without = await measure('leader without a webhook')
     await skeinOk(leader, 'alert', 'add', '--webhook', 'http://127.0.0.1:8065/')
-    const { written, sent } = await measure('leader with a webhook')
-    t.true(written <= 8192, 'only the time floor may be written')
+    const { changed, sent } = await measure('leader with a webhook')
+    t.deepEqual(changed, [])
     t.true(sent < without.sent * 1.1)
   },
 )

@@ -163,8 +163,15 @@ testUnless(missing).serial(
     const remaining = await backups.listSnapshots(node, 'db')
     t.false(remaining.some(({ ID }) => ID.startsWith(first)))
     t.deepEqual(await backups.backupProblems(node), [])
-    t.regex(await repository.restic('check', '--read-data'), /no errors were found/)
-    t.false(existsSync(join(node.dataDirectory, 'volumes/.backups/staging')))
+    // A backup that began before the schedule changed releases its lock between its steps.
+    const check = (): Promise<string | undefined> =>
+      repository.restic('check', '--read-data').catch((error: unknown) => {
+        if (!/already locked/.test(String(error))) throw error
+        return undefined
+      })
+    t.regex(await until('an unlocked repository', check), /no errors were found/)
+    const staging = join(node.dataDirectory, 'volumes/.backups/staging')
+    await until('the staged copy to go', () => Promise.resolve(!existsSync(staging)))
   },
 )
 
