@@ -371,6 +371,18 @@ for (const situation of ['is in the same slot', 'is on a node that is down']) {
   })
 }
 
+test.serial('a name finds the running task of a slot, not a newer one that starts', async (t) => {
+  await using fixture = await startRelayFixture()
+  const { store, proposer, client } = fixture
+  const { meta: _, ...running } = store.list('tasks').find(({ slot }) => slot === 1)
+  const status = { ...running.status, state: 'starting' }
+  const starting = { ...running, id: 'z'.repeat(running.id.length), status }
+  await proposer.propose([{ type: 'create', table: 'tasks', object: starting }])
+  const { Config } = await client.call('GET', '/containers/web.1/json')
+  t.is(Config.Labels['com.docker.swarm.task.id'], running.id)
+  t.is(store.get('tasks', starting.id).status.state, 'starting')
+})
+
 test.serial('a container name finds its task, unless a local container has it', async (t) => {
   await using fixture = await startRelayFixture()
   const { client, store, standalone } = fixture

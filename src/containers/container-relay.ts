@@ -169,7 +169,7 @@ export class ContainerRelay implements RemoteContainers {
  * Resolves a container reference to a task. Accepts a task ID or ID prefix, a task name with or
  * without the ID (`web.1`), or the name or `container_name` of a service that has one task.
  * Tasks on nodes that are down or out of contact count only if there are no others. Of several
- * tasks in one slot, the newest counts.
+ * tasks in one slot, the newest that is running counts, or else the newest.
  * @throws INVALID_ARGUMENT if the service has running tasks in several slots
  * @throws FAILED_PRECONDITION if several services have the `container_name`
  */
@@ -201,11 +201,11 @@ function resolveTask(
   const isReachable = ({ nodeId }: Task): boolean =>
     store.get('nodes', nodeId)?.status.state !== 'down' &&
     components.hasLostContact?.(nodeId) !== true
-  const running = live.some(isReachable) ? live.filter(isReachable) : live
-  const names = new Set(running.map((task) => `${task.serviceName}.${task.slot || task.nodeId}`))
+  const usable = live.some(isReachable) ? live.filter(isReachable) : live
+  const names = new Set(usable.map((task) => `${task.serviceName}.${task.slot || task.nodeId}`))
   if (slotOrNode === undefined && names.size > 1) {
     const message = `service ${name} has several containers: use one of ${[...names].join(', ')}`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
-  return running[0] ?? matches[0]
+  return usable.find((task) => task.status.state === 'running') ?? usable[0] ?? matches[0]
 }
