@@ -1,4 +1,4 @@
-/** Reads the comments that describe limits, problems and metrics beside their declarations. */
+/** Reads the comments that describe limits, problems and metrics at their declarations. */
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 

@@ -67,7 +67,7 @@ function trafficMetrics(verb: string, side: 'received' | 'sent'): readonly Machi
   ]
 }
 
-/** These have node_exporter's names, and cover only physical disks and network devices. */
+/** The metrics have node_exporter's names, and cover only physical disks and network devices. */
 export const machineMetrics = cachingCollector('machine', openMachineReader, [
   gauge('machine_cpu_cores', 'Number of logical processors.', ({ processors }) => processors.size),
   gauge('machine_memory_bytes', 'Installed memory.', ({ memory }) => memory.get('MemTotal')),
@@ -148,7 +148,7 @@ function fileSystemMetric(
   )
 }
 
-/** These describe the file systems that hold `/` and the data directory. */
+/** The file system metrics cover the file systems that hold `/` and the data directory. */
 export const fileSystemMetrics = cachingCollector('filesystems', openFileSystemReader, [
   fileSystemMetric(
     'node_filesystem_size_bytes',
