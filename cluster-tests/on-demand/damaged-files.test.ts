@@ -79,7 +79,10 @@ function truncate(
     const path = join(daemon.dataDirectory, file)
     const content = readFileSync(path)
     saved.set(path, content)
-    truncateSync(path, Math.floor(content.length * fraction))
+    // The Raft log ends with a reserve of zeros, whose loss does no harm.
+    const isRaftLog = /raft\/level\/\d+\.log$/.test(file)
+    const length = isRaftLog ? content.findLastIndex((byte) => byte !== 0) + 1 : content.length
+    truncateSync(path, Math.floor(length * fraction))
   }
   return saved
 }
