@@ -204,5 +204,5 @@ identityTest('a manager lists a worker whose new certificate has already expired
     },
     60_000,
   )
-  t.regex(report, /skein info on n2/)
+  t.regex(report, /run on n2: skein info/)
 })
