@@ -6,18 +6,27 @@ set -euo pipefail
 
 usage() {
   cat <<'TEXT'
-Usage: cluster-tests/install/run.sh [METHOD...]
+Usage: cluster-tests/install/run.sh [--release DIR] [METHOD...]
 
 Install this checkout's HEAD by each METHOD (default: all) and run a service. Requires root and amd64 or arm64.
 
-  npm         The package built by `npm run package`
-  git         npm install from a git URL
-  executable  The single executable built by `npm run executable`
-  debian      The Debian package of that executable
-  systemd     The Debian package under systemd in an emulated machine, with restarts and an upgrade (amd64 only)
-  --help      Show this help
+  npm            The package built by `npm run package`
+  git            npm install from a git URL
+  executable     The single executable built by `npm run executable`
+  debian         The Debian package of that executable
+  systemd        The Debian package under systemd in an emulated machine, with restarts and an upgrade (amd64 only)
+  --release DIR  Use the files that `npm run release` wrote to DIR, and also run the main job from the executable
+                 and the Debian package
+  --help         Show this help
 TEXT
 }
+
+release=''
+if [ "${1:-}" = --release ]; then
+  [ -f "${2:-}/SHA256SUMS" ] || { echo '--release needs a folder that "npm run release" wrote' >&2; exit 2; }
+  release=$(readlink -f "$2")
+  shift 2
+fi
 
 methods=(npm git executable debian)
 [ "$(uname -m)" != x86_64 ] || methods+=(systemd)
@@ -66,14 +75,21 @@ npm install --loglevel=error --ignore-scripts --prefix "$cache/work/koffi" --cac
 
 node_modules/.bin/node scripts/make-image.ts "$cache/work/given/web.tar" web:1 >/dev/null
 git clone -q --bare . "$cache/work/given/skein.git"
-case " ${methods[*]} " in *' npm '*) npm run -s package -- --pack-destination "$cache/work/given" >/dev/null ;; esac
-case " ${methods[*]} " in *' executable '* | *' debian '* | *' systemd '*)
-  # The last two lines of output are the paths of the executable and the Debian package. Use those
-  # paths, because the output folder may also contain other builds.
-  built=$(npm run -s executable -- --debian | tail -n 2)
-  cp "$(head -n 1 <<<"$built")" "$cache/work/given/skein"
-  cp "$(tail -n 1 <<<"$built")" "$cache/work/given/skein.deb" ;;
-esac
+if [ -n "$release" ]; then
+  (cd "$release" && sha256sum --check --quiet SHA256SUMS)
+  cp "$release"/{SHA256SUMS,skein-*.tgz} "$cache/work/given/"
+  cp "$release"/skein-*-linux-"$(node -p process.arch)" "$cache/work/given/skein"
+  cp "$release"/skein_*_"$(dpkg --print-architecture)".deb "$cache/work/given/skein.deb"
+else
+  case " ${methods[*]} " in *' npm '*) npm run -s package -- --pack-destination "$cache/work/given" >/dev/null ;; esac
+  case " ${methods[*]} " in *' executable '* | *' debian '* | *' systemd '*)
+    # The last two lines of output are the paths of the executable and the Debian package. Use those
+    # paths, because the output folder may also contain other builds.
+    built=$(npm run -s executable -- --debian | tail -n 2)
+    cp "$(head -n 1 <<<"$built")" "$cache/work/given/skein"
+    cp "$(tail -n 1 <<<"$built")" "$cache/work/given/skein.deb" ;;
+  esac
+fi
 case " ${methods[*]} " in *' systemd '*)
   sh cluster-tests/guest/qemu-fetch.sh "$PWD/node_modules/.cache/skein-guest"
   dpkg-deb --raw-extract "$cache/work/given/skein.deb" "$cache/work/next"

@@ -1,5 +1,6 @@
 # Runs on the minimal Debian. It installs Skein using the method given as the first argument, runs
-# a service, uninstalls Skein and lists any leftover files. The npm package also runs main-job.sh.
+# a service, uninstalls Skein and lists any leftover files. The npm package also runs main-job.sh,
+# and so does every file of a release.
 set -euo pipefail
 cd /root
 touch /installed
@@ -38,7 +39,9 @@ esac
 PATH=/opt/skein/bin:$PATH
 echo "installed in $(($(date +%s) - started)) s"
 skein --version
-case $1 in npm | git) bash /given/main-job.sh /given/web.tar ;; esac
+if [[ $1 == @(npm|git) || -f /given/SHA256SUMS ]]; then
+  env -u NOTIFY_SOCKET bash /given/main-job.sh /given/web.tar
+fi
 
 skein daemon --offline --ui-addr 127.0.0.1:9443 >/root/daemon.log 2>&1 &
 daemon=$!
