@@ -123,6 +123,7 @@ diskTest('power cuts during copies leave a whole version', async (t) => {
 })
 
 diskTest('200 power cuts during copies each leave a whole version (long)', async (t) => {
+  t.timeout(3_600_000)
   const outcomes = await cutRepeatedly(t, 200)
   for (const outcome of ['old', 'new, from the journal', 'new'])
     t.true(outcomes.includes(`install: ${outcome}`), outcome)

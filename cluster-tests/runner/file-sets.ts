@@ -94,8 +94,11 @@ export function sliceWindowMs(deadline: string | undefined, nowMs: number): numb
 /** A file that has started is never interrupted, so one of these would hold up CI. */
 export const TOO_LONG_FOR_SLICE: readonly string[] = named(
   // These can take more than four minutes.
+  'durability/copy-power-cuts',
   'durability/raft-crash/raft-crash',
   'ipvs/ipvs-conformance',
+  'networking/bridge-settings',
+  'networking/protocols',
   'on-demand/channels',
   'on-demand/damaged-files',
   'on-demand/half-close',
