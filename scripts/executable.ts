@@ -11,11 +11,11 @@ import { errorText } from '../src/base/errors.ts'
 import { CODE_ASSET, INDEX_ASSET } from '../src/executable-chunks.ts'
 import { ARCHIVE_PATH } from '../src/features/dashboard/server/assets.ts'
 import { CARRIES_FIELD } from '../src/host/carried/manifest.ts'
-import { findTool } from '../src/host/find-tool.ts'
 import { packageVersion } from '../src/host/program-files.ts'
 import { bundle, type SourceEdit } from './bundle.ts'
 import { carriedSet, type CarriedSet } from './carried-programs.ts'
 import type { CacheJob } from './code-cache.ts'
+import { crossBuildProblem, emulatorFor } from './cross-tools.ts'
 import { downloadObstacle } from './debian-packages.ts'
 import { makeDebianPackage } from './debian.ts'
 import { pageProblems, separateProgramHeaders } from './elf-segments.ts'
@@ -159,21 +159,6 @@ function checkCodeCache(processor: Processor, executable: string): void {
   })
 }
 
-/** Returns the command prefix that runs a program for `processor`. Exits if QEMU is missing. */
-function emulatorFor(processor: Processor): readonly string[] {
-  if (processor === process.arch) return []
-  const { machine, debian } = PROCESSORS[processor]
-  const libraries = `/usr/${machine}-linux-gnu`
-  const qemu = findTool(`qemu-${machine}`) ?? findTool(`qemu-${machine}-static`)
-  if (qemu !== undefined && existsSync(join(libraries, 'lib/libstdc++.so.6'))) {
-    return [qemu, '-L', libraries]
-  }
-  return exitWithError(
-    `cannot build the code cache for ${processor}; on Debian, run: ` +
-      `apt install qemu-user libstdc++6-${debian}-cross`,
-  )
-}
-
 /**
  * Builds `skein_VERSION_ARCH.deb` and returns the path. It holds the plain executable, because it
  * depends on the packages of the programs.
@@ -205,13 +190,7 @@ function buildNetlinkAddon(processor: Processor): string {
   const script = join(ROOT, 'scripts/build-native.sh')
   execFileSync('sh', [script, machine], { stdio: ['ignore', 'ignore', 'inherit'] })
   if (existsSync(addon)) return addon
-  const packages =
-    processor === process.arch
-      ? 'gcc libc6-dev'
-      : `gcc-${machine.replace('_', '-')}-linux-gnu libc6-dev-${PROCESSORS[processor].debian}-cross`
-  return exitWithError(
-    `cannot build the netlink addon for ${processor}; on Debian, run: apt install ${packages}`,
-  )
+  return exitWithError('cannot build the netlink addon; on Debian, run: apt install gcc libc6-dev')
 }
 
 const USAGE = `Usage: npm run executable [-- --arch x64|arm64] [--plain] [--debian] [--on docker|USER@HOST]
@@ -254,6 +233,8 @@ async function buildLocally(
   target: BuildTarget,
   { isPlain, includesDebian }: { readonly isPlain: boolean; readonly includesDebian: boolean },
 ): Promise<string[]> {
+  const problem = crossBuildProblem(target.processor)
+  if (problem !== undefined) exitWithError(problem)
   const carried = isPlain ? undefined : programsToCarry(target.processor)
   const program = await buildExecutable(target, { carried })
   if (!includesDebian) return [program]

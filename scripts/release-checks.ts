@@ -2,7 +2,9 @@
 import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { crossBuildProblem } from './cross-tools.ts'
 import { downloadObstacle } from './debian-packages.ts'
+import { PROCESSORS, isProcessor } from './processors.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 
@@ -44,6 +46,10 @@ function* checkPrograms(): Generator<string> {
   const obstacle = downloadObstacle()
   if (obstacle !== undefined)
     yield `the programs to carry cannot be downloaded, because ${obstacle}`
+  for (const processor of Object.keys(PROCESSORS).filter(isProcessor)) {
+    const problem = crossBuildProblem(processor)
+    if (problem !== undefined) yield problem
+  }
   const directories = (process.env['PATH'] ?? '').split(':')
   for (const [program, debianPackage] of Object.entries(PROGRAMS)) {
     if (directories.some((directory) => existsSync(join(directory, program)))) continue
