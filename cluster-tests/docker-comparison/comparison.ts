@@ -7,7 +7,7 @@ import { dirname, join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
-import { testRequiring } from '../../src/base/testing/needs.ts'
+import { testRequiring, type Prerequisite } from '../../src/base/testing/needs.ts'
 import type { Engine, EngineName, Results } from './engine.ts'
 import { startEngine, type EngineOptions } from './engines.ts'
 
@@ -29,7 +29,13 @@ export interface ScenarioReport {
 
 type Scenario = (engine: Engine) => Promise<void>
 type Differences = Readonly<Record<string, Difference>>
-type DeclareComparison = (title: string, scenario: Scenario, differences?: Differences) => void
+type DeclareComparison = (
+  title: string,
+  scenario: Scenario,
+  differences?: Differences,
+  /** What only the run against a live dockerd needs. */
+  liveNeeds?: readonly Prerequisite[],
+) => void
 
 /** `live` runs dockerd, and `record` also saves its results. By default, saved results are used. */
 const MODE = process.env['SKEIN_TEST_DOCKERD']
@@ -47,15 +53,7 @@ export function comparison(name: string, options: EngineOptions = {}): DeclareCo
   // The saved results include the messages of one major version of the CLI.
   const peer = MODE === undefined ? 'docker-28' : 'dockerd'
   const runtime = options.without === 'crun' ? (['runc'] as const) : []
-  const declare = testRequiring(
-    'docker',
-    'root',
-    'busybox',
-    'namespaces',
-    'nftables',
-    peer,
-    ...runtime,
-  )
+  const needs = ['docker', 'root', 'busybox', 'namespaces', 'nftables', peer, ...runtime] as const
   const resources = new AsyncDisposableStack()
   const engines: Partial<Record<EngineName, Promise<Engine>>> = {}
   const titles: string[] = []
@@ -72,8 +70,9 @@ export function comparison(name: string, options: EngineOptions = {}): DeclareCo
     }
   }
 
-  return (title, scenario, differences = {}) => {
+  return (title, scenario, differences = {}, liveNeeds = []) => {
     titles.push(title)
+    const declare = testRequiring(...needs, ...(MODE === undefined ? [] : liveNeeds))
     declare.serial(title, async (t) => {
       t.timeout(SCENARIO_TIMEOUT_MS)
       const dockerd = MODE === undefined ? load(path)[title] : await runOn('dockerd', scenario)

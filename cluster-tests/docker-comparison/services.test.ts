@@ -19,12 +19,15 @@ interface TaskJson {
 
 /**
  * Runs `docker service …`, and records its exit code, errors and last line. The lines before it
- * depend on when the CLI polls.
+ * depend on when the CLI polls. So does a closing `rollback:` line, which the CLI prints only if it
+ * sees the completed rollback before it sees the running task.
  */
 async function checkWait(engine: Engine, line: string, script?: string): Promise<void> {
   const program = script === undefined ? [] : ['--no-resolve-image', IMAGE, 'sh', '-c', script]
   const { code, stdout, stderr } = await engine.docker('service', ...line.split(' '), ...program)
-  const last = code === 0 ? stdout.trim().split('\n').at(-1)?.trim() : undefined
+  const lines = stdout.trim().split('\n')
+  const last =
+    code === 0 ? lines.findLast((text) => !text.startsWith('rollback:'))?.trim() : undefined
   // dockerd leaks its internal gRPC error prefix, which means nothing to users.
   const errors = stderr.replace(/rpc error: code = \w+ desc = /, '')
   engine.record(`docker service ${line}`, { code, last, errors })

@@ -1,7 +1,7 @@
 /**
  * Compares stacks: the objects that a deployment creates, what a second deployment does, and how
  * files are merged and interpolated. Unless a label names a tool, dockerd is driven by `docker
- * stack` and Skein by `skein stack`. A live run needs Compose 5 as `docker-compose`.
+ * stack` and Skein by `skein stack`.
  */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -10,6 +10,7 @@ import { isSwarmError } from '../../src/base/errors.ts'
 import { loadStack } from '../../src/compose/load.ts'
 import { localFiles } from '../../src/compose/local-files.ts'
 import { formatStack } from '../../src/compose/stack-text.ts'
+import { installCompose } from '../compose-answers/compose-program.ts'
 import { IMAGE } from '../harness/swarm.ts'
 import { comparison, type Difference } from './comparison.ts'
 import type { Engine } from './engine.ts'
@@ -256,23 +257,28 @@ async function dockerConfig(
   const withFlag = (flag: string): string[] => files.flatMap((file) => [flag, file])
   const { code, stdout } =
     tool === 'compose'
-      ? await run('docker-compose', [...withFlag('-f'), 'config'], options)
+      ? await run(installCompose('5.5.1'), [...withFlag('-f'), 'config'], options)
       : await run('docker', ['stack', 'config', ...withFlag('-c')], options)
   if (code !== 0) return undefined
   // Only Compose escapes dollar signs in its output.
   return tool === 'compose' ? stdout.replaceAll('$$', '$') : stdout
 }
 
-compare('files are read as by docker-compose config', (engine) => recordCases(engine, 'compose'), {
-  'quotes in env_file': {
-    reason: 'Values are kept as written, as with docker stack, and a warning says so.',
-    skein: { environment: { A: '"a b"', B: 'b # note' }, image: 'web' },
+compare(
+  'files are read as by docker-compose config',
+  (engine) => recordCases(engine, 'compose'),
+  {
+    'quotes in env_file': {
+      reason: 'Values are kept as written, as with docker stack, and a warning says so.',
+      skein: { environment: { A: '"a b"', B: 'b # note' }, image: 'web' },
+    },
+    'port with a new target': {
+      reason: 'The later entry wins, as with docker stack. Compose keeps both and fails to start.',
+      skein: { image: 'web', ports: ['80:81/tcp'] },
+    },
   },
-  'port with a new target': {
-    reason: 'The later entry wins, as with docker stack. Compose keeps both and fails to start.',
-    skein: { image: 'web', ports: ['80:81/tcp'] },
-  },
-})
+  ['micromamba'],
+)
 
 /**
  * The cases in which `docker stack` departs from the Compose specification, by what it does

@@ -42,6 +42,7 @@ const PROBES = {
       '-c',
       'docker-compose version --short | grep "^1\\." >&2 && exit 1; docker-compose version',
     ),
+  micromamba: () => commandError('micromamba', '--version'),
   'docker-registry': () => commandError('docker-registry', '--version'),
   buildah: () => commandError('buildah', '--version'),
   python: () => commandError('/usr/bin/python3', '--version'),
@@ -85,7 +86,7 @@ const PROBES = {
   iptables: () => commandError('unshare', '--net', 'iptables-nft', '-S'),
 } as const satisfies Readonly<Record<string, () => string | undefined>>
 
-type Prerequisite = keyof typeof PROBES
+export type Prerequisite = keyof typeof PROBES
 
 /** A missing prerequisite. */
 export interface MissingPrerequisite {
