@@ -220,5 +220,23 @@ testRequiring('docker', 'root').serial(
     await dockerOk('pause', 'shell')
     t.is(await dockerOk('ps', '--filter', 'status=paused', '--format', '{{.Names}}'), 'shell')
     await dockerOk('rm', '--force', 'shell')
+
+    // While a replica waits to restart, its name stands for the task that failed.
+    const crash = ['--restart-delay', '1h', '--entrypoint', 'sh', IMAGE, '-c', 'echo boom; exit 3']
+    await create('crash', 'worker', ...crash)
+    await until('the next task to be ready', async () => {
+      const states = await skeinOk(
+        manager,
+        'service',
+        'ps',
+        '--format',
+        '{{.CurrentState}}',
+        'crash',
+      )
+      return /^Ready/m.test(states)
+    })
+    t.is(await skeinOk(manager, 'logs', 'crash.1').then((log) => log.split(' ').at(-1)), 'boom')
+    t.is(await skeinOk(manager, 'inspect', '--format', '{{.State.ExitCode}}', 'crash.1'), '3')
+    t.regex((await skein(manager, 'exec', 'crash', 'true')).stderr, /is not running/)
   },
 )

@@ -14,6 +14,7 @@ import { FRAME_STREAMS, frame } from '../http/stream-frames.ts'
 import { open, send } from '../api/testing/client.ts'
 import { startFixture } from '../api/testing/fixture.ts'
 import { at } from '../base/assert.ts'
+import { skein } from '../cli/testing/skein.ts'
 import type { ExecProcess } from '../runtime/operations/process-session.ts'
 import { until } from '../base/testing/until.ts'
 import { ApiClient } from '../client/connection.ts'
@@ -212,6 +213,7 @@ test.serial(
     await t.throwsAsync(client.get('/containers/web.1/top'), {
       message: /is currently unreachable/,
     })
+    t.regex((await skein(fixture, 'inspect', 'web.1')).err, /is currently unreachable/)
   },
 )
 
@@ -351,25 +353,48 @@ test.serial('inspecting a service with several containers as a container gives 4
   t.is(killed.status, 400)
 })
 
-for (const situation of ['is in the same slot', 'is on a node that is down']) {
-  test.serial(`a service’s name finds its task if the other one ${situation}`, async (t) => {
-    await using fixture = await startRelayFixture()
-    const { store, proposer, net, client } = fixture
-    const tasks = store.list('tasks').toSorted((a, b) => a.slot - b.slot)
-    const { meta, ...other } = at(tasks, 1)
-    const change = situation === 'is in the same slot' ? { slot: 1 } : { nodeId: net.id(0) }
-    const { meta: nodeMeta, ...node } = store.get('nodes', net.id(0))
-    const down = { ...node, status: { ...node.status, state: 'down' } }
-    await proposer.propose([
-      { type: 'update', table: 'tasks', object: { ...other, ...change }, version: meta.version },
-      { type: 'update', table: 'nodes', object: down, version: nodeMeta.version },
-    ])
-    const [byService, bySlot] = await Promise.all(
-      ['web', 'web.1'].map((name) => client.call('GET', `/containers/${name}/json`)),
-    )
-    t.is(byService.Id, bySlot.Id)
-  })
+/** Moves the second task of `web` to a node that is down, and into the given slot. */
+async function loseSecondTask({ store, proposer, net }: RelayFixture, slot: number): Promise<void> {
+  const { meta, ...task } = store.list('tasks').find((other) => other.slot === 2)
+  const { meta: nodeMeta, ...node } = store.get('nodes', net.id(0))
+  const lost = { ...task, slot, nodeId: node.id }
+  const down = { ...node, status: { ...node.status, state: 'down' } }
+  await proposer.propose([
+    { type: 'update', table: 'tasks', object: lost, version: meta.version },
+    { type: 'update', table: 'nodes', object: down, version: nodeMeta.version },
+  ])
 }
+
+test.serial('a service’s name finds its only replica after a failover', async (t) => {
+  await using fixture = await startRelayFixture()
+  const survivor = fixture.store.list('tasks').find(({ slot }) => slot === 1)
+  await loseSecondTask(fixture, 1)
+  const { Config } = await fixture.client.call('GET', '/containers/web/json')
+  t.is(Config.Labels['com.docker.swarm.task.id'], survivor.id)
+})
+
+test.serial('a service’s name stays ambiguous if one of two replicas is lost', async (t) => {
+  await using fixture = await startRelayFixture()
+  await loseSecondTask(fixture, 2)
+  await t.throwsAsync(fixture.client.call('POST', '/containers/web/kill'), {
+    message: /service web has several containers/,
+  })
+})
+
+test.serial('a name finds the failed task of a slot until the next has a container', async (t) => {
+  await using fixture = await startRelayFixture()
+  const { store, proposer, relay } = fixture
+  const { meta, ...task } = store.list('tasks').find(({ slot }) => slot === 1)
+  const { container, ...status } = task.status
+  const failed = { ...task, status: { ...status, container, state: 'failed' } }
+  const next = { ...task, id: 'z'.repeat(task.id.length), status: { ...status, state: 'ready' } }
+  await proposer.propose([
+    { type: 'update', table: 'tasks', object: failed, version: meta.version },
+    { type: 'create', table: 'tasks', object: next },
+  ])
+  t.is(relay.find('web.1').id, failed.id)
+  t.is(relay.find(`web.1.${next.id}`).id, next.id)
+})
 
 test.serial('a name finds the running task of a slot, not a newer one that starts', async (t) => {
   await using fixture = await startRelayFixture()

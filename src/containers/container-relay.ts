@@ -168,8 +168,8 @@ export class ContainerRelay implements RemoteContainers {
 /**
  * Resolves a container reference to a task. Accepts a task ID or ID prefix, a task name with or
  * without the ID (`web.1`), or the name or `container_name` of a service that has one task.
- * Tasks on nodes that are down or out of contact count only if there are no others. Of several
- * tasks in one slot, the newest that is running counts, or else the newest.
+ * Tasks on nodes that are out of contact count only if there are no others. A slot on a node that
+ * is down still makes a service's name ambiguous, but within a slot such tasks come last.
  * @throws INVALID_ARGUMENT if the service has running tasks in several slots
  * @throws FAILED_PRECONDITION if several services have the `container_name`
  */
@@ -198,14 +198,29 @@ function resolveTask(
     .filter((task) => task.nodeId !== '' && (isMatch(task) || hasFullName(task, name)))
     .toSorted((a, b) => b.meta.createdVersion - a.meta.createdVersion)
   const live = matches.filter((task) => !isTerminal(task.status.state) && !awaitsHandover(task))
-  const isReachable = ({ nodeId }: Task): boolean =>
-    store.get('nodes', nodeId)?.status.state !== 'down' &&
-    components.hasLostContact?.(nodeId) !== true
-  const usable = live.some(isReachable) ? live.filter(isReachable) : live
-  const names = new Set(usable.map((task) => `${task.serviceName}.${task.slot || task.nodeId}`))
+  const isInContact = ({ nodeId }: Task): boolean => components.hasLostContact?.(nodeId) !== true
+  const known = live.some(isInContact) ? live.filter(isInContact) : live
+  const names = new Set(known.map(slotName))
   if (slotOrNode === undefined && names.size > 1) {
     const message = `service ${name} has several containers: use one of ${[...names].join(', ')}`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
-  return usable.find((task) => task.status.state === 'running') ?? usable[0] ?? matches[0]
+  const isReachable = (task: Task): boolean =>
+    store.get('nodes', task.nodeId)?.status.state !== 'down' && isInContact(task)
+  const newest = known.find(isReachable) ?? known[0]
+  return newest === undefined ? matches[0] : chooseInSlot(newest, matches.filter(isReachable))
+}
+
+/**
+ * Returns the running task in the slot of `newest`, or else the first that has a container. A task
+ * that waits out a restart delay has none yet.
+ */
+function chooseInSlot(newest: Task, tasks: readonly Task[]): Task {
+  const inSlot = tasks.filter((task) => slotName(task) === slotName(newest))
+  const running = inSlot.find(({ status }) => status.state === 'running')
+  return running ?? inSlot.find(({ status }) => status.container !== undefined) ?? newest
+}
+
+function slotName({ serviceName, slot, nodeId }: Task): string {
+  return `${serviceName}.${slot || nodeId}`
 }

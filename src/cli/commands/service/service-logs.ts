@@ -175,7 +175,9 @@ async function findTargetOrContainer(api: SwarmApi, reference: string): Promise<
       const running = slotTasks.filter(
         ({ Status, DesiredState }) => Status.State === 'running' && DesiredState === 'running',
       )
-      const last = latestTask(running) ?? latestTask(slotTasks)
+      // A task that waits out a restart delay has no log yet.
+      const started = slotTasks.filter(({ Status }) => Status.ContainerStatus !== undefined)
+      const last = latestTask(running) ?? latestTask(started) ?? latestTask(slotTasks)
       if (last !== undefined) return findTarget(api, last.ID)
       if (error instanceof CommandError) return undefined
       throw error

@@ -57,14 +57,17 @@ export const inspect: Command = {
 }
 
 async function loadAny(api: SwarmApi, reference: string, loaders: typeof LOADERS): Promise<object> {
+  let unreachable: ApiError | undefined
   for (const [type, load] of loaders) {
     try {
       return await load(api, reference)
     } catch (error) {
       if (!(error instanceof ApiError) || !isOtherType(type, error)) throw error
+      // The container exists, but its node does not answer. The name may also be a service's.
+      if (type === 'container' && error.status === 503) unreachable = error
     }
   }
-  throw new ApiError(404, `No such object: ${reference}`)
+  throw unreachable ?? new ApiError(404, `No such object: ${reference}`)
 }
 
 /**
