@@ -50,8 +50,9 @@ test('of several live volumes, the local one is saved, and otherwise the user ch
 })
 
 test('a restore next to the live volume names a command that can work', async (t) => {
-  const advice = async (nodeId: string): Promise<string | undefined> => {
-    const located = locateVolume(STORE, { name: 'v', facts: [used(nodeId)], disks: new Map() })
+  const advice = async (...nodeIds: string[]): Promise<string> => {
+    const facts = nodeIds.map((id) => used(id))
+    const located = locateVolume(STORE, { name: 'v', facts, disks: new Map() })
     const Locations = located.map((location) => ({ ...location, Services: ['db'] }))
     const errors: string[] = []
     const context = {
@@ -59,12 +60,13 @@ test('a restore next to the live volume names a command that can work', async (t
       console: { writeError: (text: string) => errors.push(text) },
     }
     await warnIfLiveElsewhere(context, { node: 'b', name: 'v' }, commandBuilder('restore', ['v']))
-    return errors.join('').split('\n')[1]
+    return errors.join('').trim().replace(/.*\n/, '')
   }
   const accept =
-    'To continue with the restored data, run on a manager: skein service accept-volumes --node b db'
+    'If a task is waiting for it, run on a manager after the restore: skein service accept-volumes --node b db'
   t.is(await advice('a'), 'To restore it, run on a manager: skein volume restore --node a v')
   t.is(await advice('down'), `Node down is down. ${accept}`)
+  t.is(await advice('a', 'down'), `Node down is down. ${accept}`)
   t.is(await advice('gone'), `Node gone has left the swarm. ${accept}`)
 })
 

@@ -108,11 +108,13 @@ export async function warnIfLiveElsewhere(
   if (live.length === 0 || own?.Role === 'live') return
   const subject = `the live volume ${name} is on ${nodeNames(live)}`
   const accept = `skein service accept-volumes --node ${shellWord(node ?? own?.Node ?? NodeID)}`
-  const commands = live.flatMap((location) => {
+  // If a replica's node is lost, the restore is not meant for the volumes of the other replicas.
+  const lost = live.filter(({ NodeState }) => NodeState !== 'up')
+  const commands = (lost.length > 0 ? lost : live).flatMap((location) => {
     if (location.NodeState === 'up')
       return `To restore it, run on a manager: ${commandFor(location)}\n`
     const state = location.NodeState === 'down' ? 'is down' : 'has left the swarm'
-    const advice = `To continue with the restored data, run on a manager: ${accept}`
+    const advice = `If a task is waiting for it, run on a manager after the restore: ${accept}`
     // The choice applies to every service that shares the volume.
     return location.Services.slice(0, 1).map(
       (service) => `Node ${location.Node} ${state}. ${advice} ${service}\n`,
