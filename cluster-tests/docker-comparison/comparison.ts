@@ -33,7 +33,7 @@ type DeclareComparison = (
   title: string,
   scenario: Scenario,
   differences?: Differences,
-  /** What only the run against a live dockerd needs. */
+  /** Additional prerequisites of a run against a live dockerd. */
   liveNeeds?: readonly Prerequisite[],
 ) => void
 

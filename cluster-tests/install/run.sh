@@ -15,8 +15,8 @@ Install this checkout's HEAD by each METHOD (default: all) and run a service. Re
   executable     The single executable built by `npm run executable`
   debian         The Debian package of that executable
   systemd        The Debian package under systemd in an emulated machine, with restarts and an upgrade (amd64 only)
-  --release DIR  Use the files that `npm run release` wrote to DIR, and also run the main job from the executable
-                 and the Debian package
+  --release DIR  Use the files that `npm run release` wrote to DIR (git still uses HEAD). The executable and
+                 debian methods then run the main job too
   --help         Show this help
 TEXT
 }
@@ -76,7 +76,7 @@ npm install --loglevel=error --ignore-scripts --prefix "$cache/work/koffi" --cac
 node_modules/.bin/node scripts/make-image.ts "$cache/work/given/web.tar" web:1 >/dev/null
 git clone -q --bare . "$cache/work/given/skein.git"
 if [ -n "$release" ]; then
-  (cd "$release" && sha256sum --check --quiet SHA256SUMS)
+  (cd "$release" && sha256sum --check --quiet --ignore-missing SHA256SUMS)
   cp "$release"/{SHA256SUMS,skein-*.tgz} "$cache/work/given/"
   cp "$release"/skein-*-linux-"$(node -p process.arch)" "$cache/work/given/skein"
   cp "$release"/skein_*_"$(dpkg --print-architecture)".deb "$cache/work/given/skein.deb"
