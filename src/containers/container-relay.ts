@@ -9,7 +9,7 @@ import * as z from 'zod'
 import { BoundedMap } from '../base/bounded-map.ts'
 import type { RemoteContainers, RemoteRequest } from './remote-containers.ts'
 import type { Caller } from '../http/callers.ts'
-import { hasFullName, serviceOfContainer, servicesNamed } from '../store/task-names.ts'
+import { hasFullName, serviceOfContainer, servicesNamed, slotName } from '../store/task-names.ts'
 import type { SwarmContext } from '../cluster/interfaces.ts'
 import type { Reply } from '../http/reply.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
@@ -219,8 +219,4 @@ function chooseInSlot(newest: Task, tasks: readonly Task[]): Task {
   const inSlot = tasks.filter((task) => slotName(task) === slotName(newest))
   const running = inSlot.find(({ status }) => status.state === 'running')
   return running ?? inSlot.find(({ status }) => status.container !== undefined) ?? newest
-}
-
-function slotName({ serviceName, slot, nodeId }: Task): string {
-  return `${serviceName}.${slot || nodeId}`
 }
