@@ -76,16 +76,16 @@ export async function chooseExecutor(
   const hasScopes = scopes === true
   const limitations =
     typeof scopes === 'string' ? [`systemd scopes are unavailable: ${scopes}`] : []
+  const network =
+    components.networks ??
+    new BridgeTaskNetworks(components, {
+      nodeId: () => swarm.nodeId(),
+      addressPools: () => swarm.addressPools(),
+    })
   const rejections: string[] = []
   if (options.kind === 'process') {
     rejections.push(...limitations, 'containers: disabled by configuration')
   } else {
-    const network =
-      components.networks ??
-      new BridgeTaskNetworks(components, {
-        nodeId: () => swarm.nodeId(),
-        addressPools: () => swarm.addressPools(),
-      })
     const found = await probeRuntimes(
       { ...components, network },
       { dataDirectory, apiSocket, socketPath, noNewPrivileges, hasScopes, limitations },
@@ -93,7 +93,11 @@ export async function chooseExecutor(
     if (found.executor !== undefined) return found.executor
     rejections.push(...found.rejections)
   }
-  return chooseProcessExecutor(components, { ...options, hasScopes }, rejections)
+  return chooseProcessExecutor(
+    { ...components, networks: network },
+    { ...options, hasScopes },
+    rejections,
+  )
 }
 
 /** Returns an executor that starts nothing, but can stop any task of the built-in runtime. */

@@ -2,7 +2,6 @@
  * Builds and removes what any OCI runtime needs to run a task: its root file system, its files in
  * /etc, its mounts, its network namespace and `config.json`.
  */
-import { existsSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { isAbsolute, join } from 'node:path'
 import { writeJsonFile } from '../../base/json-file.ts'
@@ -12,12 +11,12 @@ import type { Confinement } from '../confinement.ts'
 import type { TaskNetworks, TaskPlan, TaskSecurity } from '../executor.ts'
 import { commandLine, CONTAINER_PATH_DEFAULT, mergeEnvironment } from '../shared/command-line.ts'
 import { ID_MAPPING_FILE, networkNamespaceMaker } from '../shared/id-mapping.ts'
-import { removeMemoryFiles, writeSensitiveFile, writeMemoryFiles } from '../shared/memory-files.ts'
+import { writeSensitiveFile, writeMemoryFiles } from '../shared/memory-files.ts'
 import { withImageVolumes } from '../../store/specs/mount-options.ts'
 import { resolveSpecMounts, withoutReplaced, type MountContext } from '../shared/mounts.ts'
-import { cleanUpAfterExit, isStandaloneDirectory } from '../shared/task-cleanup.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { resolveUser, type ContainerUser, readUserFiles } from '../shared/user.ts'
+import { releaseBundle } from './bundle-release.ts'
 import type { CgroupInfo } from './cgroup-info.ts'
 import { writeCheckProcess } from './check-container.ts'
 import { writeContainerFiles } from './container-files.ts'
@@ -100,24 +99,10 @@ export class ContainerBundles implements SecurityCapability {
   }
 
   /** Undoes {@link build}, once `deleteContainer` has removed the runtime's own state. */
-  async release(directory: string, deleteContainer: () => Promise<void>): Promise<void> {
-    const { id } = new TaskFiles(directory)
-    const has = (name: string): boolean => existsSync(join(directory, name))
-    if (!['config.json', 'rootfs', 'rootfs.new', ID_MAPPING_FILE].some(has)) return
-    await Promise.all([
-      // A standalone container's network namespace is managed elsewhere.
-      isStandaloneDirectory(directory) ? undefined : this.components.network.detach(id),
-      deleteContainer(),
-    ])
-    const { mounter } = this.components.roots
-    if (has(ID_MAPPING_FILE)) {
-      const { Staging } = await import('../userns/staging.ts')
-      await new Staging(directory).remove(mounter)
-    }
-    await mounter.unmount(join(directory, 'rootfs'))
-    await this.#subpaths.release(id)
-    await removeMemoryFiles(directory)
-    await cleanUpAfterExit(directory, this.components)
+  release(directory: string, deleteContainer: () => Promise<void>): Promise<void> {
+    const { network, roots, cleanUps } = this.components
+    const components = { network, mounter: roots.mounter, subpaths: this.#subpaths, cleanUps }
+    return releaseBundle(components, directory, deleteContainer)
   }
 
   get confinement(): Confinement {

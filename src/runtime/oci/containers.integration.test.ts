@@ -30,16 +30,17 @@ import { operationsConformance } from '../testing/operations-conformance.ts'
 import {
   NESTED_CANDIDATES,
   RUNTIME_CANDIDATES,
-  RUNTIME_STATE_ROOT,
   candidateLabel,
   probeRuntimes,
   type RuntimeCandidate,
 } from './probe.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { TaskFiles } from '../shared/task-files.ts'
-import { containerState, liveState } from './runtime.ts'
+import { RUNTIME_STATE_ROOT, containerState, liveState } from './runtime.ts'
 import { PROGRAM_ANNOTATION } from './security/compiled-filters.ts'
 import type { Limitation } from '../../store/tables/node-limitations.ts'
+import { chooseExecutor } from '../choose-executor.ts'
+import { mountsIn } from '../../volumes/volume-mount.ts'
 import { requireCapability } from '../classes/runtimes.ts'
 
 const SUBNET = '10.213.41'
@@ -571,6 +572,51 @@ withContainers('a container can reach outside hosts that have no route back to i
   const script = 'ping -c 1 -W 5 198.51.100.2 >/dev/null && echo reached'
   const { output } = await runTask(t, fixture(), { script, networking })
   t.deepEqual(output, ['stdout:reached'])
+})
+
+async function executorWithoutRuntime() {
+  const swarm = { nodeId: () => nodeId, addressPools: () => [] }
+  const options = { dataDirectory, swarm, kind: 'process' } as const
+  return chooseExecutor({ ...components, networks: network }, options)
+}
+
+async function tracesOf(id: string): Promise<string[]> {
+  const mounts = (await mountsIn(dataDirectory)).filter((point) => point.includes(id))
+  const paths = [networkNamespacePath(id), join(RUNTIME_STATE_ROOT, runtimeName, id)]
+  return [...mounts, ...paths.filter((path) => existsSync(path))]
+}
+
+withContainers('a node that has lost its runtime still removes its containers', async (t) => {
+  await mkdir(join(dataDirectory, 'volumes/kept/part'), { recursive: true })
+  const VolumeOptions = { Subpath: 'part' }
+  const plan = await startTask(t, fixture(), {
+    script: 'echo word >/data/file; echo up; exec sleep 600',
+    container: { Mounts: [{ Type: 'volume', Source: 'kept', Target: '/data', VolumeOptions }] },
+    networking: {
+      cidr: `${SUBNET}.21/24`,
+      gateway: `${SUBNET}.1`,
+      bridge: bridgeName(nodeId),
+      nameservers: [],
+    },
+  })
+  await untilOutput(plan.directory, 'up')
+  t.not((await tracesOf(plan.task.id)).length, 0)
+  await (await executorWithoutRuntime()).remove(plan.directory)
+  t.deepEqual(await tracesOf(plan.task.id), [])
+  t.false(existsSync(plan.directory))
+  t.is(await readFile(join(dataDirectory, 'volumes/kept/part/file'), 'utf8'), 'word\n')
+})
+
+withContainers('a container that ended without its runtime can start again', async (t) => {
+  const { executor } = fixture()
+  const plan = await startTask(t, fixture(), { script: 'echo up; exec sleep 600' })
+  const fallback = await executorWithoutRuntime()
+  await fallback.stop(plan.directory, { signalName: 'SIGKILL', graceMs: 0 })
+  await fallback.release(plan.directory)
+  t.deepEqual(await tracesOf(plan.task.id), [])
+  await executor.prepare(plan, { signal: timeoutSignal() })
+  await executor.start(plan)
+  await untilOutput(plan.directory, 'up')
 })
 
 withContainers('an address can be reused as soon as its task has been released', async (t) => {

@@ -28,15 +28,12 @@ import { ContainerBundles, type BundleComponents, type BundleOptions } from './c
 import { TaskLogs } from '../output/task-logs.ts'
 import { formatProbeError, runProbe } from '../shared/probe-run.ts'
 import { readCgroupInfo, type CgroupInfo } from './cgroup-info.ts'
-import type { OciRuntime } from './runtime.ts'
+import { RUNTIME_STATE_ROOT, type OciRuntime } from './runtime.ts'
 import { seccompFilter, type SeccompFilter } from './security/seccomp.ts'
 import { NO_MODULE } from './security/selinux-policy.ts'
 import { ShOciMonitor } from './sh-oci-monitor.ts'
 import type { BaseComponents } from '../../base/components.ts'
 import { type CleanUpComponents } from '../../host/clean-ups.ts'
-
-/** Directory for runtime state. It is on tmpfs on every distribution. */
-export const RUNTIME_STATE_ROOT = '/run/skein'
 
 /** Label suffix for candidates that run unconfined because confined containers fail to start. */
 const UNCONFINED = ' without AppArmor and SELinux'

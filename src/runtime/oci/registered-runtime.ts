@@ -21,8 +21,8 @@ import { ConmonMonitor } from './conmon.ts'
 import type { Sandbox } from './container-access.ts'
 import type { Monitor } from './monitor.ts'
 import { OciExecutor, type OciComponents } from './oci-executor.ts'
-import { RUNTIME_STATE_ROOT, hasHybridControllers } from './probe.ts'
-import type { OciRuntime } from './runtime.ts'
+import { hasHybridControllers } from './probe.ts'
+import { RUNTIME_STATE_ROOT, type OciRuntime } from './runtime.ts'
 
 /** Options that would move the runtime's state, or take the cgroups out of Skein's hands. */
 const RESERVED_OPTION = /^--?(?:root|systemd-cgroup|cgroup-manager|ignore-cgroups|rootless)(?:=|$)/

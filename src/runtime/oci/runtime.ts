@@ -23,6 +23,9 @@ import { HIDE_UNIFIED_TREE } from '../../host/hybrid-cgroups.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { CGROUP_ROOT } from '../../host/mount-table.ts'
 
+/** Directory for runtime state. It is on tmpfs on every distribution. */
+export const RUNTIME_STATE_ROOT = '/run/skein'
+
 /** A runtime and the settings for invoking it. */
 export interface OciRuntime {
   /** `crun`, `runc` or `runsc` if the program is one of them, whatever its file is called. */

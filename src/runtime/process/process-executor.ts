@@ -9,7 +9,7 @@
  * If the host cannot give a task its own root directory, the executor only manages tasks that an
  * earlier daemon started. An image's command never runs on the host's file system.
  */
-import { existsSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import { chmod, mkdir, symlink, writeFile } from 'node:fs/promises'
 import { isAbsolute, join } from 'node:path'
 import { assert } from '../../base/assert.ts'
@@ -30,7 +30,7 @@ import { rootPropagation, isSharedBind } from '../shared/propagation.ts'
 import { sortMounts, resolveSpecMounts } from '../shared/mounts.ts'
 import type { MountContext, OciMount, TaskMount } from '../shared/mounts.ts'
 import { resolveUser, type ContainerUser } from '../shared/user.ts'
-import type { Executor, TaskExit, TaskPlan, ProcessState } from '../executor.ts'
+import type { Executor, TaskExit, TaskNetworks, TaskPlan, ProcessState } from '../executor.ts'
 import {
   isAlive,
   killOrphans,
@@ -66,6 +66,8 @@ const POLL_MS = 5
 interface ProcessComponents extends CleanUpComponents {
   readonly clock: Clock
   readonly copyLayers: LayerCopier
+  /** The networks of containers that an earlier daemon started. */
+  readonly networks?: TaskNetworks
 }
 
 export interface ProcessOptions {
@@ -150,7 +152,7 @@ export class ProcessExecutor implements Executor {
     if (mode === 'none') {
       throw new SwarmError('UNAVAILABLE', `this node cannot run tasks: ${this.reason}`)
     }
-    await removeMemoryFiles(directory)
+    await this.#unmount(directory)
     await unlockWorkDirectory(directory)
     await cleanUpAttempt(directory)
     options.signal.throwIfAborted()
@@ -234,12 +236,12 @@ export class ProcessExecutor implements Executor {
     killOrphans(mainProcess)
   }
 
-  /** Kills leftover processes. The mounts disappear together with their namespace. */
+  /** Kills leftover processes, and deletes the files that an exited task does not need. */
   async release(directory: string): Promise<void> {
     this.#operations.meter.forget(directory)
     const mainProcess = await new TaskFiles(directory).readProcess()
     if (mainProcess !== undefined) killOrphans(mainProcess)
-    await removeMemoryFiles(directory)
+    await this.#unmount(directory)
     if (!existsSync(join(directory, 'rootfs'))) return
     await unlockWorkDirectory(directory)
     await cleanUpAfterExit(directory, this.#components)
@@ -249,13 +251,24 @@ export class ProcessExecutor implements Executor {
     if (!existsSync(directory)) return
     await this.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
     this.#operations.meter.forget(directory)
-    await removeMemoryFiles(directory)
+    await this.#unmount(directory)
     await unlockWorkDirectory(directory)
     await discardTree(this.#components, directory)
   }
 
   async dispose(): Promise<void> {
     // This executor has no shared resources to remove.
+  }
+
+  /**
+   * A process's mounts disappear together with their namespace. Those of a container, which an
+   * earlier daemon may have started, are on the host.
+   */
+  async #unmount(directory: string): Promise<void> {
+    if (!holdsContainer(directory)) return removeMemoryFiles(directory)
+    const { releaseWithoutRuntime } = await import('../oci/bundle-release.ts')
+    const { networks: network, cleanUps } = this.#components
+    await releaseWithoutRuntime({ network, cleanUps }, directory, this.#options.volumesDirectory)
   }
 
   /** Copies the image's files into the task's root. */
@@ -378,6 +391,13 @@ export class ProcessExecutor implements Executor {
 async function unlockWorkDirectory(directory: string): Promise<void> {
   const work = join(directory, 'work/work')
   if (existsSync(work)) await chmod(work, 0o700)
+}
+
+/** A container whose preparation was interrupted may have its root, but no configuration yet. */
+function holdsContainer(directory: string): boolean {
+  if (existsSync(join(directory, 'config.json'))) return true
+  const root = statSync(join(directory, 'rootfs'), { throwIfNoEntry: false })
+  return root !== undefined && root.dev !== statSync(directory).dev
 }
 
 async function allocatePorts(plan: TaskPlan): Promise<TaskPorts> {
