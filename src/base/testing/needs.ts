@@ -54,8 +54,8 @@ const PROBES = {
   runsc: () => commandError('runsc', '--version'),
   restic: () => commandError('restic', 'version'),
   xz: () => commandError('xz', '--version'),
-  xfs: () => commandError('mkfs.xfs', '-V'),
-  btrfs: () => commandError('mkfs.btrfs', '--version'),
+  xfs: () => probeFileSystem('xfs'),
+  btrfs: () => probeFileSystem('btrfs'),
   keepalived: () => commandError('keepalived', '--version'),
   skopeo: () => commandError('skopeo', '--version'),
   openssl: () => commandError('openssl', 'version'),
@@ -179,6 +179,13 @@ function probeBpf(): string | undefined {
   if (!hasLibrary) return 'libbpf1 is not installed'
   // Only a process that may load programs can mount this file system.
   return commandError('unshare', '--mount', 'mount', '-t', 'bpf', 'bpf', tmpdir())
+}
+
+/** A kernel lists a file system only once its module is loaded. */
+function probeFileSystem(name: string): string | undefined {
+  const script = `grep -qw ${name} /proc/filesystems || modprobe --dry-run ${name}`
+  const isSupported = commandError('sh', '-c', script) === undefined
+  return isSupported ? commandError(`mkfs.${name}`, '-V') : 'the kernel does not support it'
 }
 
 function probeBusybox(): string | undefined {
