@@ -145,6 +145,8 @@ test('when the manager freezes, its page and the worker’s keep their data and 
 })
 
 test('when a node is killed, the problem appears and its task moves', async (t) => {
+  // The freeze must not have moved the task already.
+  t.is(await runningOn('n1').count(), 1, await manage('service', 'ps', 'web'))
   await swarm.cutPower(swarm.node(1))
   await health(/^1 of 2 nodes is down/)
   await tab.page.getByRole('link', { name: `Node ${HOSTILE_TEXT_SHOWN} is down` }).waitFor()
