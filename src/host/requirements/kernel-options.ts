@@ -50,6 +50,7 @@ export const KERNEL_FEATURES: readonly KernelFeature[] = [
   optional('the nftables balancer', { modules: 'NFT_NUMGEN NFT_HASH' }),
   optional('Maglev hashing with IPVS', { modules: 'IP_VS_MH' }),
   optional('half-closed connections with IPVS', { flags: 'NF_CONNTRACK_LABELS' }),
+  optional('published ports on a second uplink', { flags: 'NF_CONNTRACK_LABELS' }),
   optional('IPv6', { flags: 'NF_TABLES_IPV6 IPV6_MULTIPLE_TABLES', modules: 'NFT_FIB_IPV6' }),
   optional('IPv6 with IPVS', { flags: 'IP_VS_IPV6' }),
   optional('network rules and anti-spoofing', { flags: 'NF_TABLES_BRIDGE' }),
