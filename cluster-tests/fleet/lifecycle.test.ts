@@ -1,6 +1,6 @@
 /**
  * Takes two bare machines through their life: installation, an upgrade over the mesh, a broken
- * release and a power cut during an upgrade. With `SKEIN_FLEET=guest`, they are QEMU guests.
+ * release and a power cut during an upgrade.
  */
 import { copyFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,13 +14,12 @@ import { startLoad } from '../harness/load-process.ts'
 import { describeFailure } from '../harness/load.ts'
 import { demoImage } from '../harness/swarm.ts'
 import { testBuild } from '../harness/test-builds.ts'
-import { Fleet } from './machines.ts'
+import { Fleet, USES_GUESTS } from './machines.ts'
 
 const step = testRequiring('root', 'mounts', 'namespaces', 'docker-registry', 'skopeo').serial
 
-const KIND = process.env['SKEIN_FLEET'] === 'guest' ? 'guest' : 'container'
 /** An emulated guest has little time to spare for requests and status checks. */
-const PAUSE_MS = KIND === 'guest' ? 2_000 : 20
+const PAUSE_MS = USES_GUESTS ? 2_000 : 20
 const REQUEST_TIMEOUT_MS = 30_000
 
 const cleanup = new AsyncDisposableStack()
@@ -86,7 +85,7 @@ async function upgradeUnderLoad(t: ExecutionContext, path: string) {
 
 step('three commands take bare machines to a running service', async (t) => {
   const { path } = await testBuild('current')
-  fleet = cleanup.use(await Fleet.start(2, { kind: KIND }))
+  fleet = cleanup.use(await Fleet.start(2))
   // The cache of builds may delete its file before the guests are done.
   copyFileSync(path, join(fleet.laptop.home, 'bin/skein'))
   const registry = await serveImage()
@@ -99,10 +98,10 @@ step('three commands take bare machines to a running service', async (t) => {
   for (const { address } of fleet.machines) {
     t.regex(await fleet.laptop.run('curl', '-sS', `http://${address}:8080/`), /^replica /)
   }
-  t.regex(await skein('info'), KIND === 'guest' ? /Balancer: ipvs/ : /Balancer: (ipvs|nftables)/)
+  t.regex(await skein('info'), USES_GUESTS ? /Balancer: ipvs/ : /Balancer: (ipvs|nftables)/)
   // An emulated worker can fall silent while it fetches a release, and the later steps need it to
   // go first, which it does not once it is marked as down.
-  if (KIND === 'guest') await skein('swarm update --dispatcher-heartbeat 60s')
+  if (USES_GUESTS) await skein('swarm update --dispatcher-heartbeat 60s')
   // The later steps sign their releases.
   await skein('trust init')
 })

@@ -25,6 +25,9 @@ import { SYSTEM, container, guest, type Hardware, type MachineSpec } from './har
 
 const SSH_POLL_MS = 300
 
+/** `SKEIN_FLEET=guest` makes the machines QEMU guests instead of containers. */
+export const USES_GUESTS = process.env['SKEIN_FLEET'] === 'guest'
+
 export interface Result {
   readonly status: number | null
   readonly stdout: string
@@ -146,7 +149,6 @@ export class Machine {
 }
 
 export interface FleetOptions {
-  readonly kind?: 'container' | 'guest'
   /** The start of the machines' host names, which end with their numbers. */
   readonly prefix?: string
   /** The first three parts of the machines' addresses. */
@@ -172,7 +174,7 @@ export class Fleet implements AsyncDisposable {
 
   /** The first call on a machine downloads Debian, which takes about a minute. */
   static async start(count: number, options: FleetOptions = {}): Promise<Fleet> {
-    const { kind = 'container', prefix = 'm', network = '10.234.0' } = options
+    const { prefix = 'm', network = '10.234.0' } = options
     await promisify(execFile)('sh', [join(import.meta.dirname, 'build-system.sh'), SYSTEM], {
       env: { ...process.env, PATH: SYSTEM_PATH },
     })
@@ -190,7 +192,7 @@ export class Fleet implements AsyncDisposable {
     const machines: Machine[] = []
     for (const spec of specs) {
       mkdirSync(spec.directory)
-      const hardware = cleanup.use(kind === 'guest' ? await guest(spec) : container(spec))
+      const hardware = cleanup.use(USES_GUESTS ? await guest(spec) : container(spec))
       const machine = new Machine(spec, hardware, laptop)
       cleanup.defer(() => machine.cutPower())
       machines.push(machine)

@@ -13,7 +13,7 @@ interface Operator {
   readonly errorOf: (line: string) => Promise<string>
 }
 
-/** Starts containers, and gives the laptop the single executable as `skein`. */
+/** Starts the machines, and gives the laptop the single executable as `skein`. */
 export async function startFleet(count: number, options?: FleetOptions): Promise<Fleet & Operator> {
   const { path } = await testBuild('current')
   const fleet = await Fleet.start(count, options)
