@@ -104,8 +104,15 @@ export function preconditionError(message: string): SwarmError {
 /** Returns the message of an error, followed by its causes. zod's own message is a JSON dump. */
 export function errorText(error: unknown): string {
   if (isSchemaError(error)) return schemaErrorText(error)
+  if (error instanceof Event) return eventText(error)
   if (!(error instanceof Error)) return String(error)
   if (error.cause === undefined) return error.message
   const cause = errorText(error.cause)
   return error.message.includes(cause) ? error.message : `${error.message}: ${cause}`
+}
+
+/** libp2p rejects with the `close` event itself if a stream closes while it waits for another. */
+function eventText(event: Event): string {
+  if ('error' in event && event.error !== undefined) return errorText(event.error)
+  return event.type === 'close' ? 'the connection closed' : `unexpected "${event.type}" event`
 }
