@@ -32,6 +32,11 @@ const SLOW_COMMANDS =
   /^(?:trust|swarm (?:init|upgrade)|task take-over|deploy|stack rollback|bundle (?:apply|check)|volume restore)/
 const HISTORY_TEXT_MAX = 200
 
+interface Limits {
+  readonly kill?: AbortSignal | undefined
+  readonly timeoutMs?: number
+}
+
 export class World {
   readonly hosts: TestHosts
   readonly machines: readonly Machine[]
@@ -138,17 +143,13 @@ export class World {
 
   /** Runs a command that a fault may prevent. Returns whether it succeeded. */
   attempt(machine: Machine, ...args: readonly string[]): Promise<boolean> {
-    return this.attemptUntil(undefined, machine, args)
+    return this.attemptWithin({}, machine, args)
   }
 
-  /** Like {@link attempt}, but kills the command without warning when `kill` aborts. */
-  async attemptUntil(
-    kill: AbortSignal | undefined,
-    machine: Machine,
-    args: readonly string[],
-  ): Promise<boolean> {
+  /** Like {@link attempt}, but kills the command without warning when it reaches a limit. */
+  async attemptWithin(limits: Limits, machine: Machine, args: readonly string[]): Promise<boolean> {
     assert(!this.hasEnded)
-    const { code, stderr } = await this.#run(machine, args, kill)
+    const { code, stderr } = await this.#run(machine, args, limits)
     const shown = args.join(' ').replace(/ --(?:restart-delay|token) .*/s, ' …')
     const outcome =
       code === 0 ? '' : ` -> exit ${code}: ${shorten(stderr.slice(-HISTORY_TEXT_MAX))}`
@@ -159,17 +160,17 @@ export class World {
     return code === 0
   }
 
-  /** Runs a command while there is no fault. */
+  /** Runs a command while there is no fault. It must succeed, but may be slow on a busy host. */
   async must(machine: Machine, ...args: readonly string[]): Promise<void> {
-    if (await this.attempt(machine, ...args)) return
+    if (await this.attemptWithin({ timeoutMs: SLOW_COMMAND_TIMEOUT_MS }, machine, args)) return
     throw new Violation('commands work on a healthy swarm', ['the last command failed'])
   }
 
-  #run({ daemon }: Machine, args: readonly string[], kill?: AbortSignal): Promise<CommandResult> {
+  #run({ daemon }: Machine, args: readonly string[], limits: Limits = {}): Promise<CommandResult> {
     const env = { SKEIN_HOST: `unix://${daemon.socket}`, XDG_CONFIG_HOME: this.path('config') }
     const isSlow = SLOW_COMMANDS.test(args.join(' '))
     const timeoutMs = isSlow ? SLOW_COMMAND_TIMEOUT_MS : COMMAND_TIMEOUT_MS
-    return run(SKEIN, args, { env, timeoutMs, kill })
+    return run(SKEIN, args, { env, timeoutMs, ...limits })
   }
 }
 

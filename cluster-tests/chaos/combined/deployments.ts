@@ -156,7 +156,7 @@ export class Deployments implements Feature {
       return false
     }
     const kill = interruption === 'kill' ? AbortSignal.timeout(delayMs) : undefined
-    const client = world.attemptUntil(kill, manager, command)
+    const client = world.attemptWithin({ kill }, manager, command)
     if (interruption === 'cancel') {
       await Promise.race([client, sleep(delayMs)])
       if (await world.attempt(manager, 'stack', 'cancel', SHOP.name))
