@@ -8,6 +8,7 @@ import { SYSTEM_PATH } from '../../src/base/testing/system-path.ts'
 import { GuestError } from '../guest/guest-run.ts'
 import { runInUml } from '../guest/uml.ts'
 import { SANDBOX } from '../harness/sandbox.ts'
+import { Downloads } from '../runner/downloads.ts'
 import { FILE_SETS, WITHOUT_LONG } from '../runner/file-sets.ts'
 import { UML_PARAMETERS, prepare } from './debian/hardware.ts'
 import { BUILD_FOLDER, buildPackage } from './debian/skein-package.ts'
@@ -69,8 +70,10 @@ const passed = readFileSync(PASSED, 'utf8').split('\n')
 const files = positionals.length > 0 ? positionals : FILE_SETS.daemons.files()
 const failed: string[] = []
 const queue = files.filter((name) => !passed.includes(name))
+const downloads = new Downloads()
 const worker = async (): Promise<void> => {
   for (let file = queue.shift(); file !== undefined; file = queue.shift()) {
+    await downloads.fetchFor(file)
     if (await passes(file, join(folder, 'linux'))) appendFileSync(PASSED, `${file}\n`)
     else failed.push(file)
   }
