@@ -1,6 +1,7 @@
 /** Removes the mounts, the network namespace and the files of a container that has exited. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import type { Clock } from '../../base/clock.ts'
 import type { CleanUpComponents } from '../../host/clean-ups.ts'
 import { removeTree } from '../../host/files/tree-removal.ts'
 import { openMounter, type Mounter } from '../../host/mount.ts'
@@ -10,6 +11,8 @@ import { removeMemoryFiles } from '../shared/memory-files.ts'
 import { cleanUpAfterExit, isStandaloneDirectory } from '../shared/task-cleanup.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { removeParents } from './cgroup-parent.ts'
+import { removeCgroup } from './cgroup-removal.ts'
+import { removeCheckFile } from './check-container.ts'
 import { RUNTIME_STATE_ROOT } from './runtime.ts'
 import { SubpathMounts } from './subpath-mounts.ts'
 
@@ -49,7 +52,7 @@ export async function releaseBundle(
  * state is deleted too, or the runtime would refuse to create the container again once it is back.
  */
 export async function releaseWithoutRuntime(
-  components: Pick<Components, 'network' | 'cleanUps'>,
+  components: Pick<Components, 'network' | 'cleanUps'> & { readonly clock: Clock },
   directory: string,
   volumesDirectory: string,
 ): Promise<void> {
@@ -57,7 +60,12 @@ export async function releaseWithoutRuntime(
   const mounter = await openMounter()
   const subpaths = new SubpathMounts(mounter, volumesDirectory)
   await releaseBundle({ ...components, mounter, subpaths }, directory, async () => {
-    for (const name of ['crun', 'runc']) await removeTree(join(RUNTIME_STATE_ROOT, name, id))
+    await removeCgroup(components.clock, directory)
     removeParents(directory)
+    for (const name of ['crun', 'runc']) {
+      const stateRoot = join(RUNTIME_STATE_ROOT, name)
+      await removeTree(join(stateRoot, id))
+      await removeCheckFile({ stateRoot }, id)
+    }
   })
 }

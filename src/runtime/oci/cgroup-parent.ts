@@ -64,7 +64,7 @@ export function removeParents(directory: string): void {
 }
 
 /** Version 2 has one hierarchy, and version 1 has one for each group of controllers. */
-function hierarchies(root: string): readonly string[] {
+export function hierarchies(root = CGROUP_ROOT): readonly string[] {
   if (existsSync(join(root, 'cgroup.controllers'))) return [root]
   const entries = existsSync(root) ? readdirSync(root, { withFileTypes: true }) : []
   return entries.filter((entry) => entry.isDirectory()).map(({ name }) => join(root, name))

@@ -75,11 +75,14 @@ export async function checkContainer(
 }
 
 /** Removes the PID file of a check that outlived its daemon. The container must already be gone. */
-export async function removeCheckFile(runtime: OciRuntime, id: string): Promise<void> {
+export async function removeCheckFile(
+  runtime: Pick<OciRuntime, 'stateRoot'>,
+  id: string,
+): Promise<void> {
   await rm(checkPidFile(runtime, id), { force: true })
 }
 
-function checkPidFile(runtime: OciRuntime, id: string): string {
+function checkPidFile(runtime: Pick<OciRuntime, 'stateRoot'>, id: string): string {
   return join(`${runtime.stateRoot}-checks`, id)
 }
 

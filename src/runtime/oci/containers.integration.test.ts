@@ -41,6 +41,8 @@ import { PROGRAM_ANNOTATION } from './security/compiled-filters.ts'
 import type { Limitation } from '../../store/tables/node-limitations.ts'
 import { chooseExecutor } from '../choose-executor.ts'
 import { mountsIn } from '../../volumes/volume-mount.ts'
+import { identifyProcess } from '../../host/process-identity.ts'
+import { DEFAULT_PARENT, hierarchies } from './cgroup-parent.ts'
 import { requireCapability } from '../classes/runtimes.ts'
 
 const SUBNET = '10.213.41'
@@ -582,7 +584,8 @@ async function executorWithoutRuntime() {
 
 async function tracesOf(id: string): Promise<string[]> {
   const mounts = (await mountsIn(dataDirectory)).filter((point) => point.includes(id))
-  const paths = [networkNamespacePath(id), join(RUNTIME_STATE_ROOT, runtimeName, id)]
+  const cgroups = hierarchies().map((hierarchy) => join(hierarchy, DEFAULT_PARENT, id))
+  const paths = [networkNamespacePath(id), join(RUNTIME_STATE_ROOT, runtimeName, id), ...cgroups]
   return [...mounts, ...paths.filter((path) => existsSync(path))]
 }
 
@@ -605,6 +608,22 @@ withContainers('a node that has lost its runtime still removes its containers', 
   t.deepEqual(await tracesOf(plan.task.id), [])
   t.false(existsSync(plan.directory))
   t.is(await readFile(join(dataDirectory, 'volumes/kept/part/file'), 'utf8'), 'word\n')
+})
+
+withCgroups('a container that ended without its runtime leaves no process behind', async (t) => {
+  const { executor } = fixture()
+  const script = `setsid sh -c 'echo $$; echo up; exec sleep 600' & exec sleep 600`
+  const plan = { ...(await testPlan(fixture(), { script })), namespaces: { pid: '' } }
+  t.teardown(() => executor.remove(plan.directory))
+  await executor.prepare(plan, { signal: timeoutSignal() })
+  await executor.start(plan)
+  await untilOutput(plan.directory, 'up')
+  const [firstLine = ''] = await readOutput(plan.directory)
+  const pid = Number(firstLine.replace('stdout:', ''))
+  t.not(identifyProcess(pid), undefined)
+  await (await executorWithoutRuntime()).remove(plan.directory)
+  t.is(identifyProcess(pid), undefined)
+  t.deepEqual(await tracesOf(plan.task.id), [])
 })
 
 withContainers('a container that ended without its runtime can start again', async (t) => {

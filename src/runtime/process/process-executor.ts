@@ -267,8 +267,8 @@ export class ProcessExecutor implements Executor {
   async #unmount(directory: string): Promise<void> {
     if (!holdsContainer(directory)) return removeMemoryFiles(directory)
     const { releaseWithoutRuntime } = await import('../oci/bundle-release.ts')
-    const { networks: network, cleanUps } = this.#components
-    await releaseWithoutRuntime({ network, cleanUps }, directory, this.#options.volumesDirectory)
+    const components = { ...this.#components, network: this.#components.networks }
+    await releaseWithoutRuntime(components, directory, this.#options.volumesDirectory)
   }
 
   /** Copies the image's files into the task's root. */
